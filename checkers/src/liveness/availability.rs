@@ -9,7 +9,7 @@
 //!
 //! An *update* is a request to change the state that does not wait for another client, as a lock would. A
 //! *write* is an operation that was acknowledged and has changed the state, so a compare-and-set that found
-//! another value is not a write. Only writes count as successes here.
+//! another value is not a write. Only writes count as successes here, except while clients only read.
 //!
 //! The *limit* is the time that the cluster is given to resume service. A fault that ends within the limit
 //! cannot cause a violation. So the nemesis keeps a fault that disables the leader in force until a write

@@ -110,6 +110,7 @@ impl<'a> Service<'a> {
             let demand = Demand::in_period(period);
             let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
             let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
+            let gap = gap.into_iter().chain(self.gap_in_reads(&demand)).max_by_key(ServiceGap::length);
 
             // After an election without a winner, a node may back off for any time.
             let failed_elections = gap.as_ref().map_or(0, |gap| self.failed_elections(&demand, gap));
@@ -142,6 +143,26 @@ impl<'a> Service<'a> {
             }
         }
         opportunities
+    }
+
+    /// Returns the longest time in a period for which the clients only read, and got no answer.
+    fn gap_in_reads(&self, demand: &Demand<'_>) -> Option<ServiceGap> {
+        let reads = self.late.iter().copied().filter(|it| it.op.is_read() && demand.is_addressed(it));
+        let span = (demand.period.from, demand.period.until);
+        let gap = self.times.longest_gap(reads.clone(), &self.served(|_| true), span)?;
+
+        // A node that was not asked might have answered.
+        let in_gap = reads.filter(|read| (gap.from..gap.until).contains(&read.invoked_at));
+        let asked: BTreeSet<_> = in_gap.filter_map(|read| read.first_node).collect();
+        let is_majority_asked = asked.len() > demand.voters.len() / 2;
+        (is_majority_asked && self.has_only_reads(&gap)).then_some(gap)
+    }
+
+    /// The update that ends a gap does not count, because it may be what has cured the cluster.
+    fn has_only_reads(&self, gap: &ServiceGap) -> bool {
+        let before_its_end = gap.from..gap.until.saturating_sub(self.times.answer);
+        let mut operations = self.evidence.history.operations().iter();
+        !operations.any(|operation| is_update(operation) && before_its_end.contains(&operation.invoked_at))
     }
 
     /// Extends the planned limit by what a period adds, such as the boot of a restarted node.
@@ -260,7 +281,8 @@ impl<'a> Service<'a> {
             causes
                 .push("timers must use the monotonic clock, or need the exception `time-of-day`".to_owned());
         }
-        what += ", but no update succeeded";
+        what +=
+            if self.has_only_reads(gap) { ", but no read succeeded" } else { ", but no update succeeded" };
         causes.push(format!("the limit consists of {limit}"));
         self.add(ViolationKind::NoServiceByAConnectedMajority, &what, causes, gap, limit.total());
     }
@@ -400,9 +422,12 @@ impl<'a> Demand<'a> {
 
     /// Returns whether the operation is an update that was sent to one of these nodes.
     fn includes(&self, operation: &Operation) -> bool {
+        is_update(operation) && self.is_addressed(operation)
+    }
+
+    fn is_addressed(&self, operation: &Operation) -> bool {
         let Some(node) = operation.first_node else { return false };
-        is_update(operation)
-            && self.period.serves(node)
+        self.period.serves(node)
             && (self.period.is_voter(node) || !self.voters.contains(&node))
             && self.majority.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }

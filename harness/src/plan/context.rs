@@ -6,7 +6,7 @@
 //! for it ([`ChosenBy`]).
 
 use evidence::{LEASE_RATE_PERCENT, Observable};
-use nemesis::faults::{CLOCK_RATE, Fault, Needs, Params};
+use nemesis::faults::{CLOCK_RATE, Fault, Needs, PAUSE_WRITES, Params};
 use nemesis::script::{Condition, Injection, Instruction, alternatives};
 use nemesis::targets::Target;
 use rand::RngExt;
@@ -189,7 +189,7 @@ fn risk(
     if chosen == ChosenBy::Name {
         return None;
     }
-    if fault.needs == Needs::Steps && chosen == ChosenBy::Group {
+    if (fault.needs == Needs::Steps || *fault == PAUSE_WRITES) && chosen == ChosenBy::Group {
         return Some("it is meant for scenarios");
     }
     if fault.needs == Needs::Versions && plan.other_program.is_none() {

@@ -95,7 +95,7 @@ impl ScheduleContext<'_> {
     }
 
     /// Returns why this step waits for an event that cannot occur in the run, or that nothing would show.
-    pub(super) fn why_wait_cannot_succeed(&self, step: &Instruction) -> Option<&'static str> {
+    pub(crate) fn why_wait_cannot_succeed(&self, step: &Instruction) -> Option<&'static str> {
         let Instruction::Until(condition, _) = step else { return None };
         let expected = &self.plan.expectations;
         match condition {

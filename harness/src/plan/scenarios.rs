@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use evidence::history::OpKind;
 use evidence::timeline::Counter;
-use nemesis::faults::{FAULTS, Fault, Needs, Params};
+use nemesis::faults::{FAULTS, Fault, NEW_ADDRESS, Needs, PAUSE_WRITES, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
 use nemesis::targets::Target;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -244,7 +244,7 @@ impl ScheduleContext<'_> {
         // These faults need more preparation or more time than such a script gives them.
         let is_slow =
             matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Steps | Needs::Threads)
-                || fault.name == nemesis::faults::NEW_ADDRESS.name;
+                || [&NEW_ADDRESS, &PAUSE_WRITES].contains(&fault);
         !is_slow && self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok()
     }
 

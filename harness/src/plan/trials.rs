@@ -112,14 +112,14 @@ impl Planner {
         self.base.admit(plan)
     }
 
-    /// The size of a calibration run: three nodes, unless the runs have fewer or the description requires
-    /// more.
+    /// The size of a calibration run: three nodes, unless the description requires another number. A smaller
+    /// cluster has a trial of its own.
     fn trial_nodes(&self) -> u16 {
         let Plan { nodes, program, .. } = &*self.base;
         let system = self.base.system();
         let is_possible =
             |&size: &u16| system.check(size, program.as_ref(), &system.default_settings).is_ok();
-        (3..*nodes).find(is_possible).unwrap_or(*nodes)
+        (3..=3.max(*nodes)).find(is_possible).unwrap_or(*nodes)
     }
 
     /// Returns the plan that measures the timers with the options of a trial; `None` if the logs show no Raft

@@ -2,6 +2,7 @@
 
 pub mod appendix;
 pub(crate) mod argument;
+pub(crate) mod disk_use;
 pub(crate) mod earlier;
 pub mod evidence;
 pub(crate) mod exact;

@@ -8,7 +8,7 @@
 //!     steps.jsonl      the steps of a stepped run
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
-//!     traffic.json     the packets that the nodes exchanged until the last heal, and their CPU time
+//!     traffic.json     the nodes' packets until the last heal, their CPU time and their files
 //!     harness.log      the stages, the starts and exits of nodes, the faults and the verdict
 //!     network.pcap     packet capture (kept on failure or on request)
 //!     nodes/n1/        stdout.log  stderr.log  trace.jsonl  data/ (kept on failure, as sparse files)
@@ -23,7 +23,11 @@ use std::time::SystemTime;
 
 use evidence::history::NodeId;
 use regex::Regex;
+use serde::de::DeserializeOwned;
 use serde_json::json;
+use std::collections::BTreeSet;
+
+use super::disk_use::DiskUse;
 use systems::error::{Error, Result};
 
 use super::locate::FAILURE;
@@ -144,17 +148,23 @@ impl RunDir {
         Ok(())
     }
 
-    /// Saves the number of packets that the nodes sent to each other.
-    pub(crate) fn write_traffic(&self, packets: u64, nodes_cpu: std::time::Duration) -> Result<()> {
-        let traffic = json!({ "format": 1, "packets": packets, "nodes_cpu_s": nodes_cpu.as_secs_f64() });
+    /// Saves what the nodes have sent to each other, computed and stored.
+    pub(crate) fn write_traffic(
+        &self,
+        packets: u64,
+        nodes_cpu: std::time::Duration,
+        disk_uses: &BTreeSet<DiskUse>,
+    ) -> Result<()> {
+        let nodes_cpu_s = nodes_cpu.as_secs_f64();
+        let traffic =
+            json!({ "format": 1, "packets": packets, "nodes_cpu_s": nodes_cpu_s, "disk_uses": disk_uses });
         crate::os::write(&self.path.join("traffic.json"), &format!("{traffic}\n"))
     }
 
-    /// A field of `traffic.json`: `packets` or `nodes_cpu_s`. `None` if the run ended before it could count
-    /// them.
-    pub(crate) fn read_traffic(&self, field: &str) -> Option<f64> {
+    /// A field of `traffic.json`. `None` if the run ended before it could count them.
+    pub(crate) fn read_traffic<T: DeserializeOwned>(&self, field: &str) -> Option<T> {
         let text = untrusted::read_text(&self.path, &self.path.join("traffic.json")).ok()?;
-        serde_json::from_str::<serde_json::Value>(&text).ok()?[field].as_f64()
+        T::deserialize(&serde_json::from_str::<serde_json::Value>(&text).ok()?[field]).ok()
     }
 
     /// Whether it is a copy from `report --save`, which belongs to the user. Only those are compressed.

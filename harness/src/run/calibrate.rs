@@ -298,7 +298,7 @@ impl<'a> Calibrator<'a> {
             Ok(_) => return (unfinished, false),
             // Many stores count votes only when an answer arrives, which is all that Figure 2 asks for.
             Err(error) if trial == Trial::OneNode && error.origin == ErrorOrigin::SlowBoot => {
-                return (refused("a single node does not serve, so searches use more"), true);
+                return (refused("a single node does not serve"), true);
             }
             Err(mut error) => {
                 let result = refused(&error.message);

@@ -15,7 +15,7 @@ use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 
 use super::capabilities::{Capabilities, Placement, USUAL_NODES, check_visit};
-use super::{Batch, Coverage, Grid, Queue, RunRequirements, Visit, options};
+use super::{Batch, Coverage, Grid, Queue, RunRequirements, Visit, options, variants};
 use crate::plan::{
     ChosenBy, CoverageGoal, FaultSource, OMITTED, Plan, Planner, RATE_PER_ELECTION, ScheduleContext,
 };
@@ -157,6 +157,11 @@ impl Search {
         let scenario = scenario.as_deref();
         let Placement { nodes, wanted, plans } = self.capabilities.place(visit, scenario, &self.omitted)?;
         let is_stepped = (plans.len() == 1).then_some(plans[0].stepped);
+        if visit.combination.is_test() {
+            let setup = Setup { nodes, wanted: wanted.clone(), is_stepped, costly: Vec::new() };
+            return Ok(RunRequirements { setup, length: 1.0 / f64::from(variants::PER_RUN) });
+        }
+
         // An example shows how long and how costly the script is. `plan_batch` reports a malformed scenario.
         let script = self.context(plans[0]).visit(visit, scenario).unwrap_or_default();
 
@@ -199,7 +204,8 @@ impl Search {
         let visits = &batch.visits;
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
         let scenarios: Vec<_> = visits.iter().map(Visit::scenario).collect();
-        if let Some(scenario) = scenarios[0].clone().filter(|scenario| scenario.has_assertions()) {
+        let has_variants = first.combination.is_test();
+        if let Some(scenario) = scenarios[0].clone().filter(|it| it.has_assertions() && !has_variants) {
             // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and
             // `--other-version` are meant for the other runs of the search, and could make this plan invalid.
             let given = RunSpec { time_limit: None, other_version: None, ..self.planner().given.clone() };
@@ -226,7 +232,11 @@ impl Search {
         let mut context = self.context(&without_faults);
         let mut scripts = Vec::new();
         for (visit, scenario) in visits.iter().zip(&scenarios) {
-            scripts.push((visit, context.visit(visit, scenario.as_deref())?));
+            let script = match scenario {
+                Some(test) if has_variants => context.variant(test, &batch.disk_uses),
+                _ => context.visit(visit, scenario.as_deref())?,
+            };
+            scripts.push((visit, script));
         }
         scripts.sort_by_key(|(visit, script)| place_in_run(visit, script));
         let mut faults =
@@ -247,7 +257,11 @@ impl Search {
         for name in &self.omitted {
             context.left_out.add(Omitted::Fault, name, OMITTED);
         }
-        self.planner().complete(plan, schedule, &context.left_out)
+        let mut plan = self.planner().complete(plan, schedule, &context.left_out)?;
+        if has_variants {
+            plan.expect_variants();
+        }
+        Ok(plan)
     }
 
     /// Returns what must happen in the script of a visit to cover its combination. Call it before the ending
@@ -309,12 +323,15 @@ impl Search {
             }
         }
         drawn.retain(|option| *option != RunSpec::default() && self.capabilities.is_promised(option));
-        let drawn: Vec<_> = drawn.iter().map(|option| wanted.over(option)).collect();
+        let mut drawn: Vec<_> = drawn.iter().map(|option| wanted.over(option)).collect();
+        if first.combination.is_test() {
+            drawn.extend(variants::draw_surroundings(rng));
+        }
         let needed = wanted.over(&RunSpec::with(|spec| spec.cluster.nodes = Some(USUAL_NODES)));
         let (mut chosen, _) = self.planner().allowed(needed, &drawn, allows_all);
 
         // A scenario that sets the load depends on it.
-        let has_own_load = wanted.workload.is_some() || wanted.rate.is_some();
+        let has_own_load = wanted.workload.is_some() || wanted.rate.is_some() || first.combination.is_test();
         if self.capabilities.chooses_workloads()
             && !first.is_basic
             && !has_own_load
@@ -394,6 +411,9 @@ impl ScheduleContext<'_> {
     /// Adds the background and the ending to the script of a visit. Returns the number of faults that now
     /// precede its own.
     fn complete_visit(&mut self, visit: &Visit, script: &mut Script, has_disks: bool) -> usize {
+        if visit.combination.is_test() {
+            return 0;
+        }
         let own = script.injections().count();
         // The phases that begin a run are about a cluster that nothing has disturbed.
         if visit.combination.fault().is_some() && !visit.combination.is_first() && !visit.is_basic {

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 use evidence::timeline::Counter;
 use nemesis::script::{Line, StepCommand};
-use rand::SeedableRng;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 
-use super::{Combination, Visit, combinations, options};
+use super::{Combination, Visit, combinations, options, variants};
 use crate::plan::{ChosenBy, Plan, Planner, ScheduleContext, Trial};
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;
@@ -29,7 +29,7 @@ pub(crate) fn open_trials(planner: &Planner) -> Result<Vec<Trial>> {
     let is_open = |trial: &Trial| match trial.nodes() {
         Some(nodes) => {
             planner.given.cluster.nodes.is_none()
-                && all.iter().any(|combination| combination.sizes().contains(&nodes))
+                && all.iter().any(|combination| combination.is_test() || combination.sizes().contains(&nodes))
         }
         None => *trial == Trial::Stepping && planner.given.mode.is_none(),
     };
@@ -96,7 +96,7 @@ impl Capabilities {
         let mut clusters = Vec::<Cluster>::new();
         for combination in &self.all {
             for prefers in combination.preferences().iter().flat_map(with_fallback) {
-                for size in self.sizes(combination) {
+                for size in self.sizes(combination).into_iter().chain(self.other_sizes(combination)) {
                     let nodes = size.unwrap_or(USUAL_NODES);
                     if !clusters.iter().any(|known| known.nodes == nodes && known.prefers == prefers) {
                         clusters.push(self.resolve(prefers.clone(), nodes));
@@ -162,13 +162,16 @@ impl Capabilities {
         scenario: Option<&Scenario>,
         omitted: &[&'static str],
     ) -> Result<Placement<'_>> {
-        let preferred = scenario.map(|scenario| scenario.prefers.clone()).unwrap_or_default();
+        let preferred = scenario.map(|scenario| visit.combination.preference(scenario)).unwrap_or_default();
         let only_mode = self.planner.given.mode.or(preferred.mode);
 
         // The seed of the visit orders the sizes, and the first that suits the system is used.
         let mut sizes = self.sizes(&visit.combination);
         if let Some(seed) = visit.seed {
-            sizes.shuffle(&mut Pcg64Mcg::seed_from_u64(seed));
+            let rng = &mut Pcg64Mcg::seed_from_u64(seed);
+            sizes.shuffle(rng);
+            let other = self.other_sizes(&visit.combination).choose(rng).copied();
+            sizes.splice(0..0, other.filter(|_| rng.random_bool(variants::OTHER_SIZE)));
         }
 
         let check = |plan: &Plan| check_visit(&self.context(plan, omitted), visit, scenario);
@@ -199,6 +202,12 @@ impl Capabilities {
             return vec![given];
         }
         combination.sizes().iter().copied().map(Some).collect()
+    }
+
+    /// The sizes that only the variants of a test can have.
+    fn other_sizes(&self, combination: &Combination) -> Vec<Option<u16>> {
+        let is_open = combination.is_test() && self.planner.given.cluster.nodes.is_none();
+        if is_open { variants::SIZES.map(Some).into() } else { Vec::new() }
     }
 
     /// Fails if the harness may not choose so small a cluster.
@@ -278,6 +287,10 @@ pub(super) fn check_visit(
     let Some(scenario) = scenario else {
         return context.tolerated(visit.combination.choices().unwrap_or_default()).map(drop);
     };
+
+    if visit.combination.is_test() {
+        return context.check_variants(scenario);
+    }
 
     let nodes = context.plan.nodes;
     let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);

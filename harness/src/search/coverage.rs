@@ -29,11 +29,13 @@ use serde::{Deserialize, Serialize};
 
 use super::space::load_levels;
 use crate::plan::CoverageGoal;
+use crate::results::disk_use::DiskUse;
 use crate::spec::scenario::present_name;
 
 /// An operator action, such as a backup, is reported as broken if it has failed this often on a healthy
 /// cluster and never succeeded.
 const FAILURES_MIN: u64 = 2;
+const DISK_USES_MAX: usize = 200;
 
 impl CoverageGoal {
     /// Whether the receipts of its script show that the required injections have taken effect.
@@ -62,6 +64,9 @@ pub struct Coverage {
     /// The outcomes of operator actions, by the name of their fault.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     actions: BTreeMap<String, Requests>,
+    /// What the nodes have done on faulty disks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) disk_uses: BTreeSet<DiskUse>,
 }
 
 /// Counts of the scripts of one combination.
@@ -259,6 +264,11 @@ impl Coverage {
 
     /// Adds the coverage of other runs.
     pub(crate) fn add(&mut self, other: &Self) {
+        self.disk_uses.extend(other.disk_uses.iter().cloned());
+        // A store that invents a new name for each file must not fill the history of the nights.
+        while self.disk_uses.len() > DISK_USES_MAX {
+            self.disk_uses.pop_last();
+        }
         for (name, more) in &other.combinations {
             let visits = self.combinations.entry(name.clone()).or_default();
             visits.attempts += more.attempts;

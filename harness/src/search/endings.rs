@@ -26,7 +26,7 @@ use crate::plan::ScheduleContext;
 /// not.
 const RESTARTED: f64 = 0.3;
 /// The limit of the wait for removed members to be voters again. Their heal gives up before that.
-const MEMBERS_RESTORED_MS: u64 = 120_000;
+pub(super) const MEMBERS_RESTORED_MS: u64 = 120_000;
 
 impl ScheduleContext<'_> {
     /// Ends a script with a bare majority that includes its victim. A script that `is_patient` first heals

@@ -10,6 +10,7 @@
 //! - A `Combination` is one phase with one fault, such as `installing+power-loss`. The combinations form a
 //!   *grid*, with phases as rows and faults as columns. Each fixed scenario is another row with a
 //!   single cell, and so is `overlapping`, which has random faults.
+//! - Each test of the suites is a row too. Its scripts are [`variants`], with random changes.
 //! - A [`Visit`] is one script for a combination. It draws the *victim* (the target of the fault), the
 //!   settings of the fault, the instant at which it hits, what happens in the background, and its ending.
 //! - A [`Batch`] is the visits that share one run, and so one boot of the cluster. It draws the workloads,
@@ -45,6 +46,7 @@ pub(crate) mod selection;
 mod space;
 #[cfg(test)]
 mod tests;
+mod variants;
 
 pub use batch::Search;
 pub(crate) use capabilities::open_trials;

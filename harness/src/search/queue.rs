@@ -24,8 +24,7 @@
 //!
 //! Between the basics and the first round, each row that has had no visit yet gets one.
 //!
-//! The tests of the suites have rounds of their own, and get every fourth run after the basics. A night has
-//! just run most of them, and each can find only the bugs that it aims at.
+//! The variants of the tests have rounds of their own, and get every other run after the basics.
 //!
 //! The queue stores no list of pending work: the due times follow from the number of visits whose script has
 //! begun. So if a failure, the end of a budget or a lost shard prevents a visit, it stays due and runs first
@@ -40,13 +39,14 @@ use rand_pcg::Pcg64Mcg;
 use super::coverage::Coverage;
 use super::space::Combination;
 use crate::plan::CoverageGoal;
+use crate::results::disk_use::DiskUse;
 use crate::spec::scenario::Scenario;
 
 /// The rounds by which a visit is postponed if no load level has provoked its phase.
 const GIVEN_UP_ROUNDS: f64 = 2.0;
 
-/// After the basics, one of this many runs is for the tests.
-const RUNS_PER_TEST_RUN: u64 = 4;
+/// After the basics, one of this many runs has variants of the tests.
+const RUNS_PER_TEST_RUN: u64 = 2;
 
 /// One script that the search wants to run.
 #[derive(Clone, Debug)]
@@ -90,6 +90,8 @@ pub struct Batch {
     pub(crate) visits: Vec<Visit>,
     /// Whether the run ends with a crash of all nodes, or else with each node leading.
     pub(crate) ends_with_crash: bool,
+    /// What earlier runs have shown of the files of the store.
+    pub(crate) disk_uses: Vec<DiskUse>,
 }
 
 /// What a visit needs of its run.
@@ -228,7 +230,8 @@ impl Queue {
         let of_tests = if are_tests_due { self.batch(tests, rounds, requirements) } else { Vec::new() };
 
         let visits = if of_tests.is_empty() { usual } else { of_tests };
-        Batch { visits, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
+        let disk_uses = self.coverage.disk_uses.iter().cloned().collect();
+        Batch { visits, ends_with_crash: is_drawn_in_pair(self.seed, self.runs), disk_uses }
     }
 
     /// Returns the most urgent visit of each row that has had none, unless basics are still waiting.

@@ -66,7 +66,9 @@ pub fn planner_from_words(options: &str) -> Result<Planner> {
 
 /// Returns the combinations among which a search with this planner chooses.
 pub(crate) fn combinations(planner: &Planner) -> Result<Vec<Combination>> {
-    select(planner.given.scenario.as_deref().unwrap_or("all"), planner.base.system())
+    let mut selected = select(planner.given.scenario.as_deref().unwrap_or("all"), planner.base.system())?;
+    selected.extend(selected.iter().filter_map(Combination::varied).collect::<Vec<_>>());
+    Ok(selected)
 }
 
 #[cfg(test)]

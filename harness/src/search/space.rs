@@ -21,8 +21,9 @@ use serde::{Deserialize, Serialize};
 use systems::error::Result;
 use systems::{System, names};
 
-use crate::spec::RunSpec;
+use super::variants;
 use crate::spec::scenario::{self, RoleChoice, Scenario};
+use crate::spec::{RunSpec, test_file};
 
 /// The row of overlapping random faults, and its visits per round of the queue.
 const OVERLAPPING: &str = "overlapping";
@@ -30,16 +31,23 @@ const OVERLAPPING_TURNS: f64 = 12.0;
 /// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
 const SCENARIO_TURNS_MAX: u64 = 3;
 
-/// The combinations of one test get at most this many visits per round together.
-const TEST_TURNS_MAX: f64 = 100.0;
+/// The visits per round of one of the `slow_tests`. Any other test has one.
+const SLOW_TEST_TURNS: f64 = 0.2;
+/// The name of the variants of all built-in tests.
+const VARIANTS: &str = "variants";
+/// What follows the name of a test that the user has named, in the name of its variants.
+const VARIED: &str = "+varied";
 
 static SPACE: LazyLock<SearchFile> = LazyLock::new(|| {
     toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("a test generates every script")
 });
 
-/// The steps of each of the `tests` in `search.toml`, once for each combination of its alternatives.
-static TESTS: LazyLock<Vec<Vec<Arc<Scenario>>>> = LazyLock::new(|| {
-    SPACE.tests.iter().map(|name| scenario::select(name).expect("it is built in")).collect()
+/// The steps of each built-in test, once for each combination of its alternatives.
+static TESTS: LazyLock<BTreeMap<&str, Vec<Arc<Scenario>>>> = LazyLock::new(|| {
+    let steps = |name| (name, scenario::select(name).expect("it is built in"));
+    let tests = test_file::built_in_names().map(steps);
+    // The others only name a scenario.
+    tests.filter(|(name, scenarios)| scenarios[0].name.starts_with(name)).collect()
 });
 
 /// The content of `search.toml`, whose comments explain the fields.
@@ -48,7 +56,7 @@ static TESTS: LazyLock<Vec<Vec<Arc<Scenario>>>> = LazyLock::new(|| {
 struct SearchFile {
     basics: Vec<String>,
     scenarios: Vec<String>,
-    tests: Vec<String>,
+    slow_tests: Vec<String>,
     load_levels: Vec<LoadLevel>,
     families: Vec<Family>,
     lines: BTreeMap<String, Vec<String>>,
@@ -155,7 +163,7 @@ pub(crate) struct Combination {
 #[derive(Clone, Debug)]
 enum Source {
     Named(Arc<Scenario>),
-    /// The steps of a test that is part of every search, with their visits per round.
+    /// The variants of a test, with their visits per round.
     Test {
         scenario: Arc<Scenario>,
         turns: f64,
@@ -169,7 +177,7 @@ enum Source {
     },
 }
 
-/// Returns what a value of `--scenario` names: `all`, single combinations, or scenarios.
+/// Returns what a value of `--scenario` names: `all`, `variants`, single combinations, or scenarios.
 pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
     let mut selected = Vec::<Combination>::new();
     for name in list.split(',').map(str::trim) {
@@ -179,6 +187,8 @@ pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
                 own.collect::<Result<Vec<_>>>()?.concat().into_iter().map(|scenario| named(scenario, 0.0)),
             );
             selected.extend(all(system.further_groups().next().is_some()));
+        } else if name == VARIANTS {
+            selected.extend(all(false).into_iter().filter(Combination::is_test));
         } else if name == OVERLAPPING || (name.contains('+') && !name.contains(['.', '/'])) {
             let all = all(true);
             selected.push(names::find("scenario", name, all.iter(), |known| &known.name)?.clone());
@@ -212,13 +222,15 @@ fn all(has_groups: bool) -> Vec<Combination> {
         let scenario = scenario::select(name).expect("it is built in").remove(0);
         all.push(named(scenario, fraction(nth, SPACE.scenarios.len())));
     }
-    for (nth, (test, scenarios)) in SPACE.tests.iter().zip(&*TESTS).enumerate() {
-        let turns = (TEST_TURNS_MAX / scenarios.len() as f64).min(1.0);
+    for (nth, (test, scenarios)) in TESTS.iter().enumerate() {
+        // A test with many combinations gets more visits, but not in proportion.
+        let is_slow = SPACE.slow_tests.iter().any(|start| test.starts_with(start));
+        let turns = if is_slow { SLOW_TEST_TURNS } else { 1.0 } / (scenarios.len() as f64).sqrt();
         for (own, scenario) in scenarios.iter().enumerate() {
-            // Neighbouring combinations differ in one value. Multiples of the golden ratio scatter them.
-            let position = (fraction(nth, TESTS.len()) + own as f64 * 0.618_034).fract();
+            // Neighbouring tests and combinations are alike. Multiples of the golden ratio scatter them.
+            let position = ((nth + own) as f64 * 0.618_034).fract();
             let source = Source::Test { scenario: Arc::clone(scenario), turns };
-            all.push(Combination { name: scenario.name.clone(), row: test.clone(), position, source });
+            all.push(Combination { name: scenario.name.clone(), row: (*test).to_owned(), position, source });
         }
     }
     all
@@ -273,6 +285,17 @@ impl Combination {
         }
     }
 
+    /// The variants of a test that the user has named; `None` for anything else.
+    pub(super) fn varied(&self) -> Option<Self> {
+        let Source::Named(scenario) = &self.source else { return None };
+        // Only the name of a test begins with a folder.
+        self.name.contains('/').then(|| {
+            let name = format!("{}{VARIED}", self.name);
+            let source = Source::Test { scenario: Arc::clone(scenario), turns: 1.0 };
+            Self { row: name.clone(), name, position: self.position, source }
+        })
+    }
+
     /// The faults from which it draws, if it is that row.
     pub(crate) fn choices(&self) -> Option<&[Choice]> {
         if let Source::Random(choices) = &self.source { Some(choices) } else { None }
@@ -298,7 +321,7 @@ impl Combination {
         }
     }
 
-    /// Whether it is one of the tests, which share a part of the runs.
+    /// Whether its scripts are variants of a test, which have runs of their own.
     pub(super) fn is_test(&self) -> bool {
         matches!(self.source, Source::Test { .. })
     }
@@ -343,7 +366,7 @@ impl Combination {
     /// scenario, these come from its unconditional lower bounds, as far as their counters can be read in the
     /// middle of a run.
     pub(crate) fn counters(&self) -> Vec<String> {
-        let Some(scenario) = self.named() else {
+        let Some(scenario) = self.named().filter(|_| !self.is_test()) else {
             return self.phase().and_then(|phase| phase.counter.clone()).into_iter().collect();
         };
         let is_live = |name: &String| {
@@ -385,7 +408,7 @@ impl Combination {
     /// Returns every set of options that the scenario of a visit may prefer.
     pub(super) fn preferences(&self) -> Vec<RunSpec> {
         let Some(phase) = self.phase() else {
-            return vec![self.named().map(|scenario| scenario.prefers.clone()).unwrap_or_default()];
+            return vec![self.named().map(|scenario| self.preference(scenario)).unwrap_or_default()];
         };
         let mut all = Vec::new();
         for nth in 0..phase.prefers.len().max(1) {
@@ -393,6 +416,11 @@ impl Combination {
         }
         all.dedup();
         all
+    }
+
+    /// The options that a visit with this scenario prefers.
+    pub(super) fn preference(&self, scenario: &Scenario) -> RunSpec {
+        if self.is_test() { variants::preferences(scenario) } else { scenario.prefers.clone() }
     }
 
     /// Adds the options of a load level to a preference of its phase, if that takes a load.

@@ -101,7 +101,7 @@ fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fau
 }
 
 #[test]
-fn the_tests_get_a_quarter_of_the_runs_and_in_the_end_each_combination() {
+fn the_tests_get_half_of_the_runs_and_in_the_end_each_combination() {
     let mut search = Search::new(&Coverage::default(), 0, 1);
     let mut unvisited: BTreeSet<_> =
         all().into_iter().filter(Combination::is_test).map(|test| test.name).collect();
@@ -113,7 +113,7 @@ fn the_tests_get_a_quarter_of_the_runs_and_in_the_end_each_combination() {
         search.run(1).iter().for_each(|(name, _)| _ = unvisited.remove(name));
         search.queue.start(&[]);
     }
-    assert_eq!((runs_of_tests, unvisited), (100, BTreeSet::new()));
+    assert_eq!((runs_of_tests, unvisited), (200, BTreeSet::new()));
 }
 
 #[test]

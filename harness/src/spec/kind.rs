@@ -35,18 +35,21 @@ impl RunSpec {
     ///
     /// Fails if they contradict each other or `searching`.
     pub fn kind(&self, searching: Searching) -> Result<RunKind> {
-        let has_all = |list: &str| list.split(',').any(|name| name.trim() == "all");
+        let is_of_search =
+            |list: &str| list.split(',').any(|name| ["all", "variants"].contains(&name.trim()));
         match (&self.faults, &self.scenario, searching) {
             (Some(_), Some(_), _) => Err(Error::usage("--scenario cannot be used with --faults")),
             (Some(_), None, Searching::Always) => {
                 Err(Error::usage("a search chooses its faults itself").help("remove `faults` or `search`"))
             }
             (Some(list), None, _) => Ok(RunKind::Faults(list.clone())),
-            (None, Some(list), Searching::Never | Searching::ByDefault) if !has_all(list) => {
+            (None, Some(list), Searching::Never | Searching::ByDefault) if !is_of_search(list) => {
                 Ok(RunKind::Scenarios(list.clone()))
             }
-            (None, Some(_), Searching::Never) => Err(Error::usage("--scenario all needs a search")
-                .help("start one with `harness test --budget 10m`, or use --faults all")),
+            (None, Some(list), Searching::Never) => {
+                Err(Error::usage(format!("--scenario {list} needs a search"))
+                    .help("start one with `harness test --budget 10m`, or use --faults all"))
+            }
             (None, None, Searching::Never) => Ok(RunKind::Tour),
             (None, _, Searching::ByDefault | Searching::Always) => Ok(RunKind::Search),
         }

@@ -274,7 +274,12 @@ impl Scenario {
         Ok(scenario)
     }
 
-    pub(super) fn has_step_commands(&self) -> bool {
+    /// Returns it with only one line, so that this can be checked with its roles.
+    pub(crate) fn with_only(&self, line: Line) -> Self {
+        Self { roles: self.roles.clone(), lines: vec![vec![line]], ..Self::empty(&self.name, "") }
+    }
+
+    pub(crate) fn has_step_commands(&self) -> bool {
         self.lines.iter().flatten().any(Line::is_step_command)
     }
 
@@ -312,24 +317,29 @@ impl Scenario {
         prefers: RunSpec,
         steps: &str,
     ) -> Result<Self> {
-        let mut scenario = Self {
+        let mut scenario = Self { prefers, nodes, roles, ..Self::empty(name, steps) };
+        scenario.parse_steps(&SourceFile { file: name, text: steps })?;
+        Ok(scenario)
+    }
+
+    /// One whose steps are not parsed yet.
+    fn empty(name: &str, steps: &str) -> Self {
+        Self {
             name: name.to_owned(),
             digest: String::new(),
             topic: String::new(),
             about: String::new(),
-            prefers,
-            nodes,
+            prefers: RunSpec::default(),
+            nodes: Vec::new(),
             repeat: None,
             each_node_leads: false,
-            roles,
+            roles: BTreeMap::new(),
             steps: Spanned::new(0..steps.len(), steps.to_owned()),
             lines: Vec::new(),
             chooses_like: Vec::new(),
             origins: Vec::new(),
             expectations: Vec::new(),
-        };
-        scenario.parse_steps(&SourceFile { file: name, text: steps })?;
-        Ok(scenario)
+        }
     }
 
     /// Whether it asserts something. Counters add up over a run, so such a scenario must run alone.

@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+use crate::support::{Checkout, assert_contains, repository, require_exactness, run_command, with_ordinary};
 
 const OPTIONS: &str = "--system kv.toml --mode stepped --jobs 1 --election-timeout 500ms";
 
@@ -97,4 +97,48 @@ fn an_expected_error_may_have_the_status_of_a_success_but_hides_no_other_respons
     checkout.run(0, test);
     checkout.edit("kv.py", "UNAVAILABLE", "GARBLED");
     assert_contains(&checkout.run(2, test), &["could not be judged"]);
+}
+
+#[apply(case)]
+fn a_vote_outside_of_the_data_leaves_its_promise_untested() {
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = with_tinykv();
+    let suite = "suite raft durable-vote durable-vote-after-step-down --system kv.toml --jobs 1";
+    assert_contains(&checkout.run(0, suite), &["2 tests passed"]);
+
+    let votes = format!("\"-votes={}\", \"-bug=none\"", checkout.path("").display());
+    checkout.edit("kv.toml", "\"-bug=none\"", &votes);
+    assert_contains(&checkout.run(2, suite), &["1 promise not tested", "could not have failed"]);
+}
+
+#[apply(case)]
+fn only_an_addition_shows_an_entry_that_is_applied_twice() {
+    require(Needs::Steps);
+    let checkout = with_tinykv();
+    checkout.edit("kv.toml", "not_leader =", "add = 'POST /kv/{key}'\nnot_leader =");
+    let test =
+        "test --system kv.toml --mode stepped --nodes 3 --faults none --time-limit 3 --snapshot-entries 7";
+    checkout.run(0, &format!("{test} --workload unguarded-counter"));
+
+    checkout.edit("kv.toml", "\"-bug=none\"", "\"-repeats-entry\"");
+    checkout.run(0, test);
+    checkout.run(1, &format!("{test} --workload unguarded-counter"));
+}
+
+#[apply(case)]
+fn a_store_that_cannot_boot_alone_skips_that_size() {
+    require_exactness();
+    let text = with_tinykv().run(0, "suite raft single-node all-restart --system kv.toml --jobs 1");
+    assert_contains(&text, &["a single node does not serve", "harness test --budget 5m --system kv.toml"]);
+}
+
+/// A checkout with the store in Go, in the design `textbook`.
+fn with_tinykv() -> Checkout {
+    let checkout = Checkout::with_python();
+    let store = repository().join("harness/tests/fixtures/tinykv");
+    let mut build = checkout.program("go", "build -trimpath -buildvcs=false -o");
+    run_command(0, build.arg(checkout.path("tinykv")).current_dir(&store));
+    std::fs::copy(store.join("kv.toml"), checkout.path("kv.toml")).expect("the store has a description");
+    checkout
 }

@@ -7,7 +7,7 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, with_bundled, with_ordinary, with_toy};
+use crate::support::{Checkout, assert_contains, require_exactness, with_bundled, with_ordinary, with_toy};
 
 /// Short runs of raft-kv.
 const SHORT: &str =
@@ -219,4 +219,18 @@ fn the_ending_of_a_script_does_not_hide_a_stuck_node() {
         checkout.simulate(1, &format!("{bug} --scenario ./steps.toml"));
         assert_contains(&checkout.finding("recovery")["summary"].to_string(), &["node did not recover"]);
     }
+}
+
+#[apply(case)]
+fn a_variant_finds_a_bug_that_its_test_misses_and_names_its_changes() {
+    require_exactness();
+    let checkout = Checkout::new();
+    // The test never restarts a node.
+    let store = "--system black-box --bug forget-vote --jobs 1 --seed 1";
+    checkout.run(0, &format!("test --scenario raft/one-vote {store}"));
+
+    let run = "{ system = 'black-box', bug = 'forget-vote', scenario = 'raft/one-vote' }";
+    checkout.write("search.toml", &format!("entries = [{{ name = 'a', search = true, run = {run} }}]"));
+    let text = checkout.run(1, "suite ./search.toml --runs 12 --jobs 1 --seed 1 --shrink-budget 0");
+    assert_contains(&text, &["raft/one-vote, varied: ", "restart"]);
 }

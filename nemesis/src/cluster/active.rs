@@ -52,6 +52,8 @@ pub struct ActiveFault {
     pub(crate) stale_request: bool,
     /// Nodes whose clients are paused.
     pub(crate) clients: BTreeSet<NodeId>,
+    /// Whether all clients only read.
+    pub(crate) pauses_writes: bool,
     /// Links that are cut, each with its switch counters immediately after the cut.
     pub cut: BTreeMap<Link, LinkCounters>,
     /// Whether a receipt of this fault has reported traffic that bypasses the relay.
@@ -169,6 +171,7 @@ impl ActiveFault {
             && self.armed.is_empty()
             && self.removed.is_empty()
             && self.clients.is_empty()
+            && !self.pauses_writes
             && self.cut.is_empty()
             && self.held.is_empty()
             && self.stalled.is_empty()
@@ -256,6 +259,7 @@ impl ActiveFault {
             union.armed.extend(&active.armed);
             union.removed.extend(&active.removed);
             union.clients.extend(&active.clients);
+            union.pauses_writes |= active.pauses_writes;
             union.cut.extend(&active.cut);
             union.held.extend(&active.held);
             union.stalled.extend(&active.stalled);

@@ -200,6 +200,8 @@ pub trait Clients {
     fn pause(&mut self, node: NodeId);
     /// Resumes the clients of this node at the point where they were paused.
     fn resume(&mut self, node: NodeId);
+    /// Makes all clients leave out their updates, or send them again.
+    fn set_only_reads(&mut self, only_reads: bool);
 }
 
 /// Changes and measures the links between nodes, and the links between nodes and the harness. Each direction

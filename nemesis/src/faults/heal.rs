@@ -43,6 +43,7 @@ pub fn changes(
         clock::restore,
         disk::restore,
         process::pause_clients::restore,
+        process::pause_writes::restore,
         process::crash_at::disarm,
         process::pause_thread::restore,
         process::pause::restore,
@@ -80,6 +81,7 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
     for node in cx.cluster.nodes() {
         if let Some(clients) = cx.cluster.clients() {
             clients.resume(node);
+            clients.set_only_reads(false);
         }
         // The disk is repaired before the node is started, because the node reads its data at the start.
         healed = healed.and(restore_disk(&mut cx, node)).and(revive(&mut cx, node));

@@ -54,6 +54,7 @@ pub use process::kill::{BEFORE, KILL};
 pub use process::named::NAMED_PROCESS;
 pub use process::new_address::NEW_ADDRESS;
 pub use process::pause::PAUSE;
+pub use process::pause_writes::PAUSE_WRITES;
 pub use process::rollback::ROLLBACK;
 
 /// All faults, in the order in which `harness list` shows them.
@@ -63,6 +64,7 @@ pub const FAULTS: &[&Fault] = &[
     &process::pause::PAUSE,
     &process::pause_thread::PAUSE_THREAD,
     &process::pause_clients::PAUSE_CLIENTS,
+    &PAUSE_WRITES,
     &process::kill::RESTART_STORM,
     &process::slow::SLOW,
     &process::crash_at::CRASH_AT,

@@ -141,7 +141,7 @@ mod tests {
         check("clock", "clock-step clock-rate clock-freeze clock-strobe");
         check(
             "process",
-            "kill stop pause pause-thread pause-clients restart-storm slow crash-at new-address rollback",
+            "kill stop pause pause-thread pause-clients pause-writes restart-storm slow crash-at new-address rollback",
         );
         for choice in parse("clock,disk").expect("groups") {
             assert_eq!(choice.fault.group, choice.group.expect("of a group"));

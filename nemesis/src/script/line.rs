@@ -113,7 +113,7 @@ pub enum DeliveryGoal {
 
 impl StepCommand {
     /// Its targets, the main one first.
-    pub(crate) fn targets(&self) -> Vec<&Target> {
+    pub fn targets(&self) -> Vec<&Target> {
         match self {
             Self::Elect { candidate, voters } | Self::Campaign { candidate, voters } => {
                 [candidate].into_iter().chain(voters).collect()

@@ -151,7 +151,7 @@ pub const ABOUT: &[(&str, &str)] = &[
 impl Target {
     /// The simple targets of which this one consists: the ends of links, the parts of a union, or else
     /// itself.
-    pub(crate) fn ends(&self) -> Vec<&Self> {
+    pub fn ends(&self) -> Vec<&Self> {
         match self {
             Self::Links(links) => {
                 links.iter().flat_map(|link| [&link.from, &link.to]).flatten().flat_map(Self::ends).collect()
@@ -168,6 +168,27 @@ impl Target {
                 links.iter_mut().flat_map(|link| [&mut link.from, &mut link.to]).flatten().collect()
             }
             nodes => vec![nodes],
+        }
+    }
+
+    /// Returns it with other nodes in place of each numbered one; `None` if no node or no link is left.
+    pub fn with_nodes(&self, replace: &dyn Fn(NodeId) -> Vec<NodeId>) -> Option<Self> {
+        match self {
+            Self::Nodes(nodes) => {
+                let nodes: BTreeSet<_> = nodes.iter().flat_map(|&node| replace(node)).collect();
+                (!nodes.is_empty()).then_some(Self::Nodes(nodes))
+            }
+            Self::Links(links) => {
+                let end = |end: &Option<Self>| {
+                    end.as_ref().map_or(Some(None), |end| end.with_nodes(replace).map(Some))
+                };
+                let replaced = |link: &LinkTarget| {
+                    Some(LinkTarget { from: end(&link.from)?, to: end(&link.to)?, both_ways: link.both_ways })
+                };
+                let links: Vec<_> = links.iter().filter_map(replaced).collect();
+                (!links.is_empty()).then_some(Self::Links(links))
+            }
+            other => Some(other.clone()),
         }
     }
 

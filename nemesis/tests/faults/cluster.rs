@@ -143,6 +143,7 @@ pub(crate) struct TestCluster {
     at_point: BTreeMap<NodeId, String>,
     /// Nodes whose clients are paused.
     pub(crate) paused_clients: BTreeSet<NodeId>,
+    pub(crate) only_reads: bool,
     /// Nodes whose data was deleted.
     pub(crate) wiped: Vec<NodeId>,
     /// The nodes that start with the path of the other version in their environment.
@@ -180,6 +181,7 @@ impl TestCluster {
             reaches_point_after: 0,
             at_point: BTreeMap::new(),
             paused_clients: BTreeSet::new(),
+            only_reads: false,
             wiped: Vec::new(),
             upgraded: BTreeSet::new(),
             size,
@@ -528,6 +530,10 @@ impl Clients for TestCluster {
 
     fn resume(&mut self, node: NodeId) {
         self.paused_clients.remove(&node);
+    }
+
+    fn set_only_reads(&mut self, only_reads: bool) {
+        self.only_reads = only_reads;
     }
 }
 

@@ -67,6 +67,7 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                 // `slow` repeatedly stops and continues the node, and `restart-storm` repeatedly kills and
                 // restarts it.
                 "slow" | "restart-storm" => assert_eq!(effect, impaired, "{name}"),
+                "pause-writes" => assert!(cluster.only_reads && effect.is_empty(), "no node is affected"),
                 "compact" => assert_eq!(effect.compacting, [NodeId(2)].into()),
                 "bit-flip" => {
                     assert_eq!(effect, FaultEffect { corrupted: [NodeId(2)].into(), ..shown(&cluster) });
@@ -84,7 +85,7 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                 }
             }
             healed(&mut cluster, &mut active);
-            assert!(active.is_empty(), "{name}");
+            assert!(active.is_empty() && !cluster.only_reads, "{name}");
         },
     );
 }

@@ -72,10 +72,11 @@ impl DescriptionFile {
         let write = checked(["write", "body"], Some(&store.write), &store.body)?;
         let cas =
             checked(["cas", "cas_body"], store.cas.as_ref(), store.cas_body.as_ref().unwrap_or(&store.body))?;
-        let delete = match store.delete_request() {
-            Some((line, body)) => checked(["delete", "delete_body"], Some(line), body)?,
-            None => None,
+        let optional = |fields, request: Option<(&RequestLine, &String)>| {
+            request.map_or(Ok(None), |(line, body)| checked(fields, Some(line), body))
         };
+        let delete = optional(["delete", "delete_body"], store.delete_request())?;
+        let add = optional(["add", "add_body"], store.add_request())?;
         checked(["local_read", "read_body"], store.local_read.as_ref(), &store.read_body)?;
 
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
@@ -86,13 +87,13 @@ impl DescriptionFile {
         }
 
         // Check the JSON pointers of each pattern against the calls to whose responses the pattern applies.
-        let calls = [read, write, delete, cas];
+        let calls = [read, write, delete, add, cas];
         for (field, pattern, calls) in [
             ("value", Some(&store.value), &calls[..1]),
             ("revision", store.revision.as_ref(), &calls[..1]),
             ("absent", Some(&store.absent), &calls[..1]),
             ("written", store.written.as_ref(), &calls[1..]),
-            ("conflict", Some(&store.conflict), &calls[3..]),
+            ("conflict", Some(&store.conflict), &calls[4..]),
             ("refused", Some(&store.refused), &calls),
             ("not_leader", store.not_leader.as_ref(), &calls),
             ("redirect", store.redirect.as_ref(), &calls),

@@ -1,4 +1,4 @@
-//! A client for the registers of a key-value store with an HTTP or gRPC API.
+//! A client for the registers and counters of a key-value store with an HTTP or gRPC API.
 //!
 //! Patterns for the status and the body of a response, such as `404 no such key`, determine the completion:
 //!
@@ -76,6 +76,13 @@ pub struct HttpKvOptions {
     /// Its body; by default, that of a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delete_body: Option<String>,
+    /// The request that adds `{value}` to the number at a key. Unlike a write, it shows if it is applied
+    /// twice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) add: Option<RequestLine>,
+    /// Its body; by default, that of a write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) add_body: Option<String>,
     /// The headers of all requests.
     pub(crate) headers: BTreeMap<String, String>,
     /// The value in the response to a read: a number, or a number in Base64.
@@ -112,6 +119,8 @@ impl Default for HttpKvOptions {
             cas_body: None,
             delete: None,
             delete_body: None,
+            add: None,
+            add_body: None,
             headers: BTreeMap::new(),
             value: Pattern::known(r"^200 (\d+)\s*$"),
             revision: None,
@@ -131,6 +140,12 @@ impl HttpKvOptions {
         matches!(kind, OpKind::Read | OpKind::Write)
             || (kind == OpKind::Cas && self.cas.is_some())
             || (kind == OpKind::Delete && self.delete.is_some())
+            || (kind == OpKind::Add && self.add.is_some())
+    }
+
+    /// Returns the request that adds to a counter, with its body.
+    pub(super) fn add_request(&self) -> Option<(&RequestLine, &String)> {
+        Some((self.add.as_ref()?, self.add_body.as_ref().unwrap_or(&self.body)))
     }
 
     /// Returns the request that deletes a key, with its body.
@@ -409,16 +424,21 @@ impl HttpKv {
 
         let store = self.store;
         let mut own = vec![("key".to_owned(), op.key().unwrap_or_default().to_owned())];
-        let (request, value, from, success) = match (op, &store.cas, store.delete_request()) {
-            (Op::Read { .. }, ..) => {
+        let (request, value, from, success) = match op {
+            Op::Read { .. } => {
                 return Ok(Reply::Read { value: self.read(&own, self.options.reads).await?.0 });
             }
-            (Op::Write { value, .. }, ..) => ((&store.write, &*store.body), *value, None, Reply::Write),
-            (Op::Cas { from, to, .. }, Some(line), _) => {
+            Op::Write { value, .. } => ((&store.write, &*store.body), *value, None, Reply::Write),
+            Op::Cas { from, to, .. } if let Some(line) = &store.cas => {
                 ((line, store.cas_body.as_deref().unwrap_or(&store.body)), *to, Some(*from), Reply::Swapped)
             }
-            (Op::Delete { .. }, _, Some((line, body))) => ((line, &**body), 0, None, Reply::Delete),
-            (other, ..) => {
+            Op::Delete { .. } if let Some((line, body)) = store.delete_request() => {
+                ((line, &**body), 0, None, Reply::Delete)
+            }
+            Op::Add { value, .. } if let Some((line, body)) = store.add_request() => {
+                ((line, &**body), *value, None, Reply::Add)
+            }
+            other => {
                 return fail(format!("the description has no request for the operation `{}`", other.kind()));
             }
         };

@@ -245,6 +245,8 @@ impl Description {
                 all.add_with(&field("cas_body"), &store.cas_body, &of_cas);
                 all.add_with(&field("delete"), store.delete.iter().map(|line| &line.0), &["key"]);
                 all.add_with(&field("delete_body"), &store.delete_body, &["key"]);
+                all.add_with(&field("add"), store.add.iter().map(|line| &line.0), &["key", "value"]);
+                all.add_with(&field("add_body"), &store.add_body, &["key", "value"]);
                 all.add(&field("headers"), store.headers.values());
             }
         }
@@ -645,6 +647,14 @@ impl Description {
         requests.extend(store.delete_request().map(|(line, body)| ("delete", [&line.0, body], "key")));
         let has_request = store.delete.is_some() || store.delete_body.is_none();
         require(has_request, &field("delete"), "`delete_body` needs this request")?;
+        if let Some((line, body)) = store.add_request() {
+            requests.extend(["key", "value"].map(|needed| ("add", [&line.0, body], needed)));
+        }
+        require(
+            store.add.is_some() || store.add_body.is_none(),
+            &field("add"),
+            "`add_body` needs this request",
+        )?;
         for (name, texts, needed) in requests {
             let is_sent = texts
                 .into_iter()

@@ -42,7 +42,7 @@ impl SeriesReport<'_> {
         }
 
         for (label, rest) in &self.facts {
-            text += &if ["explain", "rerun", "retest"].contains(label) {
+            text += &if ["explain", "rerun", "retest", "search"].contains(label) {
                 unwrapped(label, rest)
             } else {
                 line(label, rest)

@@ -125,8 +125,9 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
 pub(super) fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let stage = |stage| evidence.history.stage_start(stage).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = stage(RunStage::Recovery).saturating_sub(stage(RunStage::Drive)).max(1);
-    let packets =
-        run.read_traffic("packets").map(|packets| (PACKETS.to_owned(), packets * 1e9 / driven_ns as f64));
+    let packets = run
+        .read_traffic::<f64>("packets")
+        .map(|packets| (PACKETS.to_owned(), packets * 1e9 / driven_ns as f64));
     checkers::counters(evidence)
         .into_iter()
         .map(|(name, value)| (name, value as f64))

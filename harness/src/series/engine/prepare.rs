@@ -213,6 +213,9 @@ impl PreparedCase {
         if may_step || (must_step && (self.conduct.measures_timers || is_search)) {
             trials.push(Trial::Stepping);
         }
+        if entry.test().is_some() && planner.base.nodes == 1 {
+            trials.push(Trial::OneNode);
+        }
         let Calibrated { mut calibration, mut failures, .. } = calibrator.calibrate(planner, &trials)?;
         if must_step {
             calibration.obstacles.remove(&Trial::Stepping);

@@ -260,6 +260,9 @@ impl<'a> Worker<'a> {
             tally = Tally { cut_short: 1, left_out: tally.left_out, ..Tally::default() };
         } else {
             tally.search = Coverage::from_run(&plan.search, &plan.schedule, evidence, cpu_s);
+            if !plan.search.is_empty() {
+                tally.search.disk_uses = run.read_traffic("disk_uses").unwrap_or_default();
+            }
         }
         if tally.inconclusive > 0 {
             tally.search.discount();

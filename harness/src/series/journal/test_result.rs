@@ -45,6 +45,7 @@ pub(crate) enum Feature {
     ReadsWithoutLease,
     /// A lease that tolerates a slow clock.
     ClockDrift,
+    SmallCluster,
     Snapshots,
     /// Followers that pass writes on to their leader.
     Forwarding,

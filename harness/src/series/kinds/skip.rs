@@ -42,6 +42,8 @@ pub(crate) enum Skip {
     /// The system does not promise what this checker tests.
     NoPromise(&'static str),
     UnknownTimeout,
+    /// The calibration has met this obstacle to so small a cluster.
+    TooFewNodes(String),
     NoFaultyDisk,
     /// A night leaves out a system whose logs show no elections without these fields.
     NotRaft(String),
@@ -68,6 +70,7 @@ impl Skip {
             Self::RedirectsWrites => Some(Feature::Forwarding),
             Self::NoClockDrift => Some(Feature::ClockDrift),
             Self::NoPromise(checker) => Some(Feature::Check((*checker).to_owned())),
+            Self::TooFewNodes(_) => Some(Feature::SmallCluster),
             Self::NoEvidence(_)
             | Self::Contradicted(_)
             | Self::UnstatedSwitch(_)
@@ -114,7 +117,7 @@ impl fmt::Display for Skip {
             Self::NotStepped(obstacle) => write!(f, "a night runs its tests only in stepped time: {obstacle}"),
             // Without the name of the scenario, so that tests with the same obstacle share one line.
             Self::Refused(error) => f.write_str(error.bare_message.as_ref().unwrap_or(&error.message)),
-            Self::UnheldMessages(how) => f.write_str(how),
+            Self::UnheldMessages(reason) | Self::TooFewNodes(reason) => f.write_str(reason),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Records the operations on a disk and their results: counts for each file, and details of the latest
 //! operations.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -68,12 +68,14 @@ pub(super) struct Journal {
     others: Counts,
     total: Counts,
     recent: VecDeque<JournalEntry>,
+    /// The kinds of operations on each of the `files`.
+    uses: BTreeSet<(Arc<str>, DiskOperation)>,
 }
 
 impl Journal {
     pub(super) fn new() -> Self {
-        let (files, others, total, recent) = Default::default();
-        Self { began: Instant::now(), files, others, total, recent }
+        let (files, others, total, recent, uses) = Default::default();
+        Self { began: Instant::now(), files, others, total, recent, uses }
     }
 
     pub(super) fn record(
@@ -86,6 +88,9 @@ impl Journal {
     ) {
         if self.files.len() < FILES_MAX && !self.files.contains_key(path) {
             self.files.insert(Arc::clone(path), Counts::default());
+        }
+        if result == OperationResult::Done && self.files.contains_key(path) {
+            self.uses.insert((Arc::clone(path), operation));
         }
         self.files.get_mut(path).unwrap_or(&mut self.others).add(operation, bytes, result);
         self.total.add(operation, bytes, result);
@@ -105,6 +110,11 @@ impl Journal {
     pub(super) fn has_written_data(&self) -> bool {
         self.others.writes > 0
             || self.files.iter().any(|(path, counts)| path.starts_with("data/") && counts.writes > 0)
+    }
+
+    /// The paths below `data` that the node has used, each with a kind of operation.
+    pub(super) fn uses(&self) -> impl Iterator<Item = (&str, DiskOperation)> {
+        self.uses.iter().filter_map(|(path, operation)| Some((path.strip_prefix("data/")?, *operation)))
     }
 
     pub(super) fn total(&self) -> Counts {

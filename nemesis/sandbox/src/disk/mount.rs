@@ -199,6 +199,11 @@ impl Disk {
         Ok(())
     }
 
+    /// The files that the node has changed or synced, each with a kind of operation.
+    pub fn uses(&self) -> Vec<(String, DiskOperation)> {
+        self.shared.lock().journal.uses().map(|(path, operation)| (path.to_owned(), operation)).collect()
+    }
+
     /// The journal as text: counts per file, and the latest operations.
     pub fn journal(&self) -> String {
         let state = self.shared.lock();

@@ -21,6 +21,7 @@ pub(super) mod new_address;
 pub(super) mod pause;
 pub(super) mod pause_clients;
 pub(super) mod pause_thread;
+pub(super) mod pause_writes;
 pub(super) mod rollback;
 pub(super) mod slow;
 

@@ -75,14 +75,23 @@ impl WantedRequests {
     }
 }
 
-/// The nodes whose clients are paused. Clones share this set.
+/// What faults have paused. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct PausedClients(watch::Sender<BTreeSet<NodeId>>);
+pub(crate) struct PausedClients {
+    /// The nodes whose clients are paused.
+    nodes: watch::Sender<BTreeSet<NodeId>>,
+    only_reads: watch::Sender<bool>,
+}
 
 impl PausedClients {
+    /// Whether the updates of all workloads are paused.
+    pub(crate) fn only_reads(&self) -> bool {
+        *self.only_reads.borrow()
+    }
+
     /// Polls `work` only while the clients of this node are not paused.
     pub(crate) async fn run<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
-        let mut paused = self.0.subscribe();
+        let mut paused = self.nodes.subscribe();
         let mut work = std::pin::pin!(work);
         loop {
             let resumed = paused.wait_for(|paused| !paused.contains(&node)).await.map(drop);
@@ -98,11 +107,15 @@ impl PausedClients {
 
 impl Clients for PausedClients {
     fn pause(&mut self, node: NodeId) {
-        self.0.send_if_modified(|paused| paused.insert(node));
+        self.nodes.send_if_modified(|paused| paused.insert(node));
     }
 
     fn resume(&mut self, node: NodeId) {
-        self.0.send_if_modified(|paused| paused.remove(&node));
+        self.nodes.send_if_modified(|paused| paused.remove(&node));
+    }
+
+    fn set_only_reads(&mut self, only_reads: bool) {
+        self.only_reads.send_replace(only_reads);
     }
 }
 
@@ -124,10 +137,10 @@ mod tests {
         };
         let others = async {
             assert_eq!(done.get(), 1, "the second step has not run yet");
-            paused.0.send_modify(|paused| *paused = [NodeId(1)].into());
+            paused.nodes.send_modify(|paused| *paused = [NodeId(1)].into());
             paused.run(NodeId(2), tokio::task::yield_now()).await;
             assert_eq!(done.get(), 1);
-            paused.0.send_modify(BTreeSet::clear);
+            paused.nodes.send_modify(BTreeSet::clear);
         };
         tokio::join!(biased; paused.run(NodeId(1), client), others);
         assert_eq!(done.get(), 3);

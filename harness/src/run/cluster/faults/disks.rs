@@ -1,6 +1,6 @@
 //! The disks on which the nemesis injects faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use systems::error::{Error, Result};
 use systems::{NodeSpec, System};
 
 use crate::plan::{Plan, RandomStream};
+use crate::results::disk_use::DiskUse;
 use crate::results::run_dir::RunDir;
 use crate::run::observer::LogFiles;
 
@@ -44,6 +45,12 @@ impl NodeDisks {
 
     pub(crate) fn all(&self) -> &BTreeMap<NodeId, Arc<Disk>> {
         &self.disks
+    }
+
+    /// What the nodes have done with their files.
+    pub(crate) fn uses(&self) -> BTreeSet<DiskUse> {
+        let all = self.all().values().flat_map(|disk| disk.uses());
+        all.map(|(path, operation)| DiskUse::new(&path, operation)).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

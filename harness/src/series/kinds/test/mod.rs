@@ -70,7 +70,7 @@ impl Questions for Test {
         let mut plan = None;
         if let Readiness::Ready(planner) = readiness {
             let for_night = |()| if is_night { self.check_night(&planner.base) } else { Ok(()) };
-            let suits = self.check_timers(&planner.base).and_then(for_night);
+            let suits = self.check_calibration(&planner.base).and_then(for_night);
             match suits.map(|()| planner.plan(entry.seed.unwrap_or_default())) {
                 Ok(Ok(first)) => plan = Some(first),
                 Ok(Err(error)) => *readiness = Readiness::Refused(error),

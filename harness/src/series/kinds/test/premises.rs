@@ -73,8 +73,11 @@ impl Test {
         Ok(())
     }
 
-    /// Fails if the test gets no run, given what the calibration of this plan has measured.
-    pub(super) fn check_timers(&self, base: &Plan) -> Result<(), Skip> {
+    /// Fails if the test gets no run, given what the calibration of this plan has found.
+    pub(super) fn check_calibration(&self, base: &Plan) -> Result<(), Skip> {
+        if let Some(obstacle) = base.calibration.obstacle_to_size(base.nodes) {
+            return Err(Skip::TooFewNodes(obstacle.to_owned()));
+        }
         if self.needs_lease() && !base.has_lease() {
             return Err(Skip::NoLease { is_measured: base.measured().is_some() });
         }

@@ -2,8 +2,8 @@
 //!
 //! The invariant: a promise has held only if a test has passed that could have shown it broken. So it needs a
 //! pass, a pass of each test that any correct store stages, and if some of its tests have controls, a pass of
-//! one of those. Only a feature that the store lacks takes a test out of that. No control may have run in vain,
-//! because then the faults miss a part of the state, whatever the other controls have shown.
+//! one of those. Only a feature that the store lacks takes a test out of that. No control may have run in
+//! vain, because then the faults miss a part of the state, whatever the other controls have shown.
 
 use serde::Serialize;
 

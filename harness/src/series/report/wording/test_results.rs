@@ -164,6 +164,14 @@ impl SeriesSummary {
         unstaged.map(command).into_iter().collect()
     }
 
+    /// After a valid suite, the search of its system. The tests find only what their authors have thought of.
+    pub(super) fn next_step(&self) -> Option<Labelled> {
+        let (case, _) = self.tests().next()?;
+        let command = format!("harness test --budget 5m {}", case.case.system().to_options());
+        let is_valid_suite = self.verdict == SeriesVerdict::Valid && self.header.command.is_some();
+        is_valid_suite.then(|| ("search", command.trim_end().to_owned()))
+    }
+
     pub(super) fn test_table(&self) -> Option<Table> {
         table_of(self.tests().map(|(case, row)| (&*case.name, row)))
     }

@@ -64,6 +64,7 @@ impl SeriesSummary {
             facts.push(("nights", format!("the history in {history} begins with this night")));
         }
         facts.extend(self.reruns(directory));
+        facts.extend(self.next_step());
         facts
     }
 
