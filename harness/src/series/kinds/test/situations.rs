@@ -11,7 +11,7 @@ use evidence::history::{
     Event, FaultAction, FaultEffect, MILLISECOND, NodeId, Op, Operation, Outcome, Reply, RunStage, Time,
     is_write,
 };
-use evidence::timeline::leadership_intervals;
+use evidence::timeline::{LeadershipInterval, leadership_intervals};
 use evidence::{Evidence, LEASE_RATE_PERCENT, script};
 use nemesis::faults::CLOCK_RATE;
 
@@ -182,9 +182,15 @@ impl SteppedRun<'_> {
         self.plan.measured().and_then(|measured| measured.lease_ms).unwrap_or(longest_ms) * MILLISECOND
     }
 
+    /// The leaders before the ending, whose elections show nothing about the test.
+    fn leaders(&self) -> Vec<LeadershipInterval> {
+        let ending = self.ending.first().map_or(Time::MAX, |entry| entry.time);
+        leadership_intervals(self.evidence).into_iter().filter(|leader| leader.from < ending).collect()
+    }
+
     /// The changes of the leader. The lease of the old one counts from the last step that `begins` it.
     fn takeovers(&self, begins: fn(NodeId, &StepRecord) -> bool) -> Vec<Takeover> {
-        let leaders = leadership_intervals(self.evidence);
+        let leaders = self.leaders();
         let changes = leaders.iter().zip(leaders.iter().skip(1)).filter(|(old, new)| old.node != new.node);
         changes
             .filter_map(|(old, new)| {
@@ -248,7 +254,7 @@ impl SteppedRun<'_> {
         let timeout = self.plan.election_ms() * MILLISECOND;
 
         fast.any(|(askers, since)| {
-            leadership_intervals(self.evidence).iter().any(|winner| {
+            self.leaders().iter().any(|winner| {
                 let period =
                     since.max(winner.from.saturating_sub(timeout))..winner.from.saturating_sub(timeout / 5);
                 self.steps.iter().any(|step| {
