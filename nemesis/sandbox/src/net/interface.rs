@@ -26,6 +26,10 @@ pub(super) const NAME: &str = "tun0";
 /// has not read yet. With the default length of 500, the kernel silently drops 7 % of a burst, so packets
 /// would be lost without a fault.
 const QUEUE_PACKETS: u32 = 5000;
+/// The length in a stepped run, where a lost packet stalls its connection for ever. A heal delivers whole
+/// send buffers of 5,500 segments at once, and the switch reads their acknowledgements only afterwards.
+/// Some kernels refuse more than 32,767.
+const STEPPED_QUEUE_PACKETS: u32 = 32_000;
 
 mod ioctl {
     use libc::ifreq;
@@ -145,6 +149,7 @@ fn set_queue_length() -> nix::Result<()> {
     let index = if_nametoindex(NAME)?;
     // struct ifinfomsg: family, padding, type, index, flags, mask of the flags to change.
     let link = [[0; 4], index.to_ne_bytes(), [0; 4], [0; 4]].concat();
-    let length = netlink::attribute(libc::IFLA_TXQLEN, &QUEUE_PACKETS.to_ne_bytes());
+    let packets = if crate::time::stepper::is_on() { STEPPED_QUEUE_PACKETS } else { QUEUE_PACKETS };
+    let length = netlink::attribute(libc::IFLA_TXQLEN, &packets.to_ne_bytes());
     netlink::request(libc::RTM_NEWLINK, 0, &[link, length].concat())
 }
