@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use rand::RngExt;
+use rand::seq::IteratorRandom;
 use regex::Regex;
 use sandbox::disk::DiskOperation;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,17 @@ impl DiskUse {
     pub(crate) fn new(path: &str, operation: DiskOperation) -> Self {
         let name = path.rsplit('/').next().unwrap_or(path);
         Self { path: VARIABLE.replace_all(name, "*").into_owned(), operation: operation.to_string() }
+    }
+
+    /// Draws one of those whose operation `fits`. Sometimes it returns none, so that a fault can also hit
+    /// files that no run has shown yet.
+    pub(crate) fn draw<'a>(
+        all: &'a [Self],
+        fits: impl Fn(&str) -> bool,
+        rng: &mut nemesis::Rng,
+    ) -> Option<&'a Self> {
+        let drawn = all.iter().filter(|seen| fits(&seen.operation)).choose(rng);
+        drawn.filter(|_| rng.random_ratio(4, 5))
     }
 }
 

@@ -1,19 +1,37 @@
-//! Background activity that a search adds to a phase.
+//! What a search adds to the script of a phase: the files of its disk errors, and background activity.
 //!
 //! In stepped time, computing and syncing take no time, so a procedure such as the installation of a snapshot
 //! is over before a fault can hit it. A second fault that slows the victim opens that window. A compaction,
 //! in turn, discards the history from which watches and followers would otherwise catch up. Both can also
 //! hide a bug, so only some scripts have them.
 
-use nemesis::script::{Instruction, Script};
+use nemesis::script::{Injection, Instruction, Script};
 use rand::RngExt;
 
 use crate::plan::ScheduleContext;
+use crate::results::disk_use::DiskUse;
 
 const SLOWED: f64 = 1.0 / 3.0;
 const COMPACTED: f64 = 0.25;
 
 impl ScheduleContext<'_> {
+    /// Aims the disk errors in the script of a phase at one of the files that the store was seen to use.
+    /// Otherwise they would nearly always hit the log first.
+    pub(super) fn aim_at_files(&mut self, script: &mut Script, disk_uses: &[DiskUse]) {
+        for step in &mut script.steps {
+            let Instruction::Inject(Injection { fault, params, .. }) = step else { continue };
+            let operation = match fault.name {
+                "disk-eio" => params.optional_word("operation").unwrap_or_default().to_owned(),
+                "disk-full" => "write".to_owned(),
+                "fsync-error" => "fsync".to_owned(),
+                _ => continue,
+            };
+            if let Some(seen) = DiskUse::draw(disk_uses, |other| other == operation, &mut self.rng) {
+                params.set(fault.params, "path", &seen.path).expect("any text is a pattern");
+            }
+        }
+    }
+
     /// Adds faults to the beginning of the script of a phase. Only a run that `has_disks` anyway gets slow
     /// syncs.
     pub(super) fn add_background(&mut self, script: &mut Script, has_disks: bool) {

@@ -158,6 +158,8 @@ impl Search {
         let Placement { nodes, wanted, plans } = self.capabilities.place(visit, scenario, &self.omitted)?;
         let is_stepped = (plans.len() == 1).then_some(plans[0].stepped);
         if visit.combination.is_test() {
+            // Many changes need step commands.
+            let is_stepped = Some(plans[0].stepped);
             let setup = Setup { nodes, wanted: wanted.clone(), is_stepped, costly: Vec::new() };
             return Ok(RunRequirements { setup, length: 1.0 / f64::from(variants::PER_RUN) });
         }
@@ -247,6 +249,9 @@ impl Search {
         let mut schedule = Schedule::default();
         for (visit, mut script) in scripts {
             let mut goal = self.goal_of(visit, &script);
+            if visit.combination.fault().is_some() {
+                context.aim_at_files(&mut script, &batch.disk_uses);
+            }
             let added = context.complete_visit(visit, &mut script, has_disks);
             goal.injections.iter_mut().for_each(|nth| *nth += added);
             plan.search.push(goal);

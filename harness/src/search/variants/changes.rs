@@ -28,6 +28,8 @@ const DISTANCES: [usize; 6] = [0, 0, 1, 2, 4, 8];
 const DURATIONS: [usize; 6] = [1, 2, 3, 5, 8, 99];
 /// The share of the variants that leave out the rest of their test.
 const ENDS_EARLY: f64 = 0.25;
+/// The default of `meanwhile`.
+const MEANWHILE: &str = "until served\nwait 0.4";
 /// How often another change is drawn in place of one that the run does not allow.
 const TRIES: usize = 20;
 
@@ -51,7 +53,8 @@ struct Change {
     #[serde(default)]
     then: String,
     #[serde(default)]
-    lasts: bool,
+    lasts: f64,
+    meanwhile: Option<String>,
     #[serde(default)]
     operations: Vec<String>,
 }
@@ -79,7 +82,9 @@ impl Cast {
 struct DrawnChange {
     change: &'static Change,
     cast: Cast,
+    lasts: bool,
     steps: Vec<Instruction>,
+    /// The lines of `meanwhile` if it lasts, and otherwise those of `then`.
     then: Vec<Instruction>,
 }
 
@@ -101,15 +106,17 @@ impl ScheduleContext<'_> {
         for _ in 0..self.pick(&CHANGES) {
             let drawn =
                 (0..TRIES).find_map(|_| self.draw_change(draft, position, victim.as_ref(), disk_uses));
-            let Some(DrawnChange { change, cast, steps, then }) = drawn else { break };
+            let Some(DrawnChange { change, cast, lasts, steps, then }) = drawn else { break };
             let (after, faults) = insert(draft, position, &steps);
             if steps.iter().any(|step| matches!(step, Instruction::Inject(it) if *it.fault == PAUSE_WRITES)) {
                 draft.read_instead(after);
             }
 
-            if change.lasts {
+            if lasts {
                 lasting.0.extend(faults);
-                lasting.1.extend(then);
+                // Lines of its own come first, because the usual ones send a write.
+                let place = if change.meanwhile.is_some() { 0 } else { lasting.1.len() };
+                lasting.1.splice(place..place, then);
             } else {
                 let end = draft.next_gap(after + self.pick(&DURATIONS));
                 let healed = draft.heal(end, faults);
@@ -158,26 +165,27 @@ impl ScheduleContext<'_> {
 
         let cast = Cast { node, other, voters: members, file: self.draw_file(change, disk_uses) };
         let steps = self.draw_lines(&cast.fill(&change.steps), draft)?;
-        let then = self.draw_lines(&cast.fill(&change.then), draft)?;
-        Some(DrawnChange { change, cast, steps, then })
+        let lasts = self.rng.random_bool(change.lasts);
+        let then = if lasts { change.meanwhile.as_deref().unwrap_or(MEANWHILE) } else { &change.then };
+        let then = self.draw_lines(&cast.fill(then), draft)?;
+        Some(DrawnChange { change, cast, lasts, steps, then })
     }
 
-    /// Draws what the store was seen to do among the operations of a change. Until a run has shown that, and
-    /// sometimes afterwards, any file will do.
+    /// Without a file that the store was seen to use, any will do.
     fn draw_file(&mut self, change: &Change, disk_uses: &[DiskUse]) -> DiskUse {
-        let seen: Vec<_> =
-            disk_uses.iter().filter(|seen| change.operations.contains(&seen.operation)).collect();
-        match seen.choose(&mut self.rng) {
-            Some(&seen) if self.rng.random_ratio(4, 5) => seen.clone(),
-            _ => DiskUse {
-                path: "*".to_owned(),
-                operation: change.operations.choose(&mut self.rng).cloned().unwrap_or_default(),
-            },
-        }
+        let seen = DiskUse::draw(
+            disk_uses,
+            |operation| change.operations.iter().any(|it| it == operation),
+            &mut self.rng,
+        );
+        seen.cloned().unwrap_or_else(|| DiskUse {
+            path: "*".to_owned(),
+            operation: change.operations.choose(&mut self.rng).cloned().unwrap_or_default(),
+        })
     }
 
     /// Lines with step commands get a `hold all` around them.
-    fn draw_lines(&mut self, lines: &str, draft: &Draft) -> Option<Vec<Instruction>> {
+    pub(super) fn draw_lines(&mut self, lines: &str, draft: &Draft) -> Option<Vec<Instruction>> {
         if lines.is_empty() {
             return Some(Vec::new());
         }
@@ -243,8 +251,10 @@ mod tests {
             for operation in operations.chain(change.operations.is_empty().then(String::new)) {
                 let file = DiskUse { path: "*.log".to_owned(), operation };
                 let [node, other] = ["n1", "n2"].map(|node| node.parse().unwrap());
-                let lines = Cast { node, other, voters: vec![NodeId(3)], file }
-                    .fill(&format!("{}\n{}", change.steps, change.then));
+                let lines = Cast { node, other, voters: vec![NodeId(3)], file }.fill(
+                    &[&*change.steps, &change.then, change.meanwhile.as_deref().unwrap_or(MEANWHILE)]
+                        .join("\n"),
+                );
                 Scenario::generate("", [].into(), Vec::new(), RunSpec::default(), &lines)
                     .expect(&change.about);
             }

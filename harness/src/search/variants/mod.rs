@@ -36,6 +36,9 @@ pub(super) const SIZES: [u16; 5] = [1, 2, 3, 4, 5];
 /// The share of the variants that draw one of these.
 pub(super) const OTHER_SIZE: f64 = 0.25;
 
+/// The share of the variants that end with a restart. It also repairs damage in memory, so most do not.
+const RESTARTED: f64 = 0.25;
+
 /// The preferred options of a test, without those that a run of variants draws.
 pub(super) fn preferences(test: &Scenario) -> RunSpec {
     RunSpec { workload: None, rate: None, ..test.prefers.clone() }
@@ -87,7 +90,10 @@ impl ScheduleContext<'_> {
     pub(super) fn variant(&mut self, test: &Scenario, disk_uses: &[DiskUse]) -> Script {
         let script = self.fitted(test);
         let mut draft = Draft::new(&script);
-        let changes = self.change(&mut draft, disk_uses);
+        let mut changes = self.change(&mut draft, disk_uses);
+        if self.rng.random_bool(RESTARTED) && self.restart_at_the_end(&mut draft).is_some() {
+            changes.push("in the end, all nodes restart".to_owned());
+        }
 
         let mut steps = draft.into_steps();
         steps.extend([
@@ -101,5 +107,17 @@ impl ScheduleContext<'_> {
 
         let name = format!("{}, varied: {}", test.name, changes.join("; "));
         Script { name, steps, roles: script.roles, ..Script::default() }
+    }
+
+    /// Makes each node start from the files that the script has left it, also one that is no longer a member.
+    /// Returns `None` if the run allows no restart.
+    fn restart_at_the_end(&mut self, draft: &mut Draft) -> Option<()> {
+        let lines = "until healed within 2\nuntil served\nwait 0.4\nrestart all by {kill|power-loss}";
+        let steps = self.draw_lines(lines, draft)?;
+        let active = draft.active(draft.len()).into_iter();
+        let others = active.filter(|(_, injection)| !injection.fault.removes_members());
+        let healed = draft.heal(draft.len(), others.map(|(identity, _)| identity).collect());
+        draft.insert(healed, &steps);
+        Some(())
     }
 }
