@@ -135,7 +135,7 @@ impl Simulator {
 fn check_fault(fault: &Fault, params: &Params) -> Result<()> {
     if !fault.is_simulated()
         || params.port().is_some()
-        || params.has_word("ask", "once")
+        || (params.has_word("ask", "once") && params.has_word("stay", "learner"))
         || params.optional_word(BEFORE.name).is_some()
     {
         return Err(Error::usage("it cannot be simulated").help("run it with `harness test`"));

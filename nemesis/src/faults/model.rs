@@ -51,6 +51,8 @@ pub enum FaultModel {
     Clocks(Vec<(Clock, ClockChange)>),
     /// The targets are removed from the cluster.
     Remove,
+    /// The leader is asked once to remove the targets, which may succeed or fail.
+    AskToRemove,
     /// The targets are removed from the cluster and added as learners.
     Demote,
     /// The targets are removed from the cluster and killed, and their data is deleted.

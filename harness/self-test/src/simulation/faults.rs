@@ -188,6 +188,11 @@ impl World {
             | FaultModel::Ramp(..)
             | FaultModel::CutInTurn(..)
             | FaultModel::Transfer { .. } => return,
+            FaultModel::AskToRemove => {
+                effect.abandoned = true;
+                self.remove(node);
+                &mut effect.removed
+            }
             FaultModel::Abandoned(model) if matches!(**model, FaultModel::Remove) => {
                 effect.abandoned = true;
                 &mut effect.removed
@@ -277,6 +282,12 @@ impl World {
                 if !is_applied {
                     return wait(Time::MAX, Outcome::Indeterminate, "the cluster has not applied the change");
                 }
+            }
+            FaultModel::AskToRemove => {
+                if !targets.iter().all(|&node| self.has_suffrage(node, None)) {
+                    return wait(Time::MAX, Outcome::Installed, "the request is still open");
+                }
+                effect.abandoned = false;
             }
             FaultModel::Abandoned(model) => {
                 if self.continue_request(model, targets, waited) {

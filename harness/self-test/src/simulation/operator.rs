@@ -58,7 +58,7 @@ impl World {
     }
 
     /// Whether the leader has committed a configuration in which the node has this suffrage.
-    fn has_suffrage(&self, node: NodeId, wanted: Option<Suffrage>) -> bool {
+    pub(super) fn has_suffrage(&self, node: NodeId, wanted: Option<Suffrage>) -> bool {
         self.leading().is_some_and(|leader| leader.has_settled_members() && suffrage(leader, node) == wanted)
     }
 

@@ -26,6 +26,9 @@ const CHANGES: [usize; 6] = [1, 1, 2, 2, 2, 3];
 /// The steps between two changes, and those for which the faults of a change stay in force.
 const DISTANCES: [usize; 6] = [0, 0, 1, 2, 4, 8];
 const DURATIONS: [usize; 6] = [1, 2, 3, 5, 8, 99];
+/// The share of the variants whose changes follow their test. An earlier change often keeps a long test from
+/// reaching its rarest state.
+const STAYS_WHOLE: f64 = 0.3;
 /// The share of the variants that leave out the rest of their test.
 const ENDS_EARLY: f64 = 0.25;
 /// The default of `meanwhile`.
@@ -91,7 +94,8 @@ struct DrawnChange {
 impl ScheduleContext<'_> {
     /// Changes a draft, and returns each change as a clause.
     pub(super) fn change(&mut self, draft: &mut Draft, disk_uses: &[DiskUse]) -> Vec<String> {
-        let mut position = draft.next_gap(self.rng.random_range(draft.opening_end()..=draft.len()));
+        let earliest = if self.rng.random_bool(STAYS_WHOLE) { draft.len() } else { draft.opening_end() };
+        let mut position = draft.next_gap(self.rng.random_range(earliest..=draft.len()));
         let mut clauses = Vec::new();
         if self.rng.random_bool(ENDS_EARLY) {
             let length = draft.next_gap(position + self.pick(&DISTANCES));

@@ -30,18 +30,25 @@ use crate::spec::scenario::Scenario;
 use draft::Draft;
 
 /// The variants in one run. More would save little, and a later one can repair the damage of an earlier one.
-pub(super) const PER_RUN: u32 = 3;
+pub(super) const PER_RUN: u32 = 5;
 /// The sizes that a variant can have besides those of its test.
 pub(super) const SIZES: [u16; 5] = [1, 2, 3, 4, 5];
 /// The share of the variants that draw one of these.
 pub(super) const OTHER_SIZE: f64 = 0.25;
 
+/// The entries between two snapshots, for a test that needs some.
+const SNAPSHOT_ENTRIES: u64 = 10;
 /// The share of the variants that end with a restart. It also repairs damage in memory, so most do not.
 const RESTARTED: f64 = 0.25;
 
 /// The preferred options of a test, without those that a run of variants draws.
 pub(super) fn preferences(test: &Scenario) -> RunSpec {
-    RunSpec { workload: None, rate: None, ..test.prefers.clone() }
+    let mut preferred = RunSpec { workload: None, rate: None, ..test.prefers.clone() };
+    // With one interval, the tests of snapshots can share their runs.
+    if test.prefers.cluster.snapshot_entries.is_some_and(|own| own <= 5 * SNAPSHOT_ENTRIES) {
+        preferred.cluster.snapshot_entries = Some(SNAPSHOT_ENTRIES);
+    }
+    preferred
 }
 
 /// Draws the load and the length of the logs. They override what the tests prefer.

@@ -82,6 +82,7 @@ pub(crate) const WIPE: Fault = Fault {
 fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
     match injection.params.has_word(STAY.name, "learner") {
         _ if is_abandoned(injection) => FaultModel::Abandoned(Box::new(FaultModel::Remove)),
+        false if injection.params.has_word(ASK.name, "once") => FaultModel::AskToRemove,
         true => FaultModel::Demote,
         false => FaultModel::Remove,
     }
