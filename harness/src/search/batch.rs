@@ -330,7 +330,9 @@ impl Search {
         drawn.retain(|option| *option != RunSpec::default() && self.capabilities.is_promised(option));
         let mut drawn: Vec<_> = drawn.iter().map(|option| wanted.over(option)).collect();
         if first.combination.is_test() {
-            drawn.extend(variants::draw_surroundings(rng));
+            let (surroundings, has_load) = variants::draw_surroundings(rng);
+            drawn.retain(|option| !has_load || option.cluster.param.is_none());
+            drawn.extend(surroundings);
         }
         let needed = wanted.over(&RunSpec::with(|spec| spec.cluster.nodes = Some(USUAL_NODES)));
         let (mut chosen, _) = self.planner().allowed(needed, &drawn, allows_all);

@@ -36,6 +36,8 @@ pub(super) const SIZES: [u16; 5] = [1, 2, 3, 4, 5];
 /// The share of the variants that draw one of these.
 pub(super) const OTHER_SIZE: f64 = 0.25;
 
+/// The requests per second of most runs. They cost most of its time, and step commands send their own.
+const USUAL_RATE: u32 = 5;
 /// The entries between two snapshots, for a test that needs some.
 const SNAPSHOT_ENTRIES: u64 = 10;
 /// The share of the variants that end with a restart. It also repairs damage in memory, so most do not.
@@ -51,15 +53,17 @@ pub(super) fn preferences(test: &Scenario) -> RunSpec {
     preferred
 }
 
-/// Draws the load and the length of the logs. They override what the tests prefer.
-pub(super) fn draw_surroundings(rng: &mut Pcg64Mcg) -> [RunSpec; 2] {
-    // Requests cost most of the time of a run, and step commands send their own.
-    let rate = [5, 5, 5, 5, 20, 60].choose(rng).copied();
+/// Draws the load and the length of the logs, which override what the tests prefer. Also returns whether that
+/// load is too high for tiny limits, such as one entry per message.
+pub(super) fn draw_surroundings(rng: &mut Pcg64Mcg) -> ([RunSpec; 2], bool) {
+    let has_load = rng.random_ratio(1, 3);
+    let rate = if has_load { [20, 60].choose(rng).copied() } else { Some(USUAL_RATE) };
     let snapshot_entries = rng.random_ratio(1, 6).then_some(300);
-    [
+    let options = [
         RunSpec::with(|spec| spec.rate = rate),
         RunSpec::with(|spec| spec.cluster.snapshot_entries = snapshot_entries),
-    ]
+    ];
+    (options, has_load)
 }
 
 impl Plan {
