@@ -134,7 +134,12 @@ impl Candidate {
             .enumerate()
         {
             let Script { name, roles, steps, .. } = &same[0];
-            let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+            // The changes of a variant follow a comma, and shrinking may have removed them.
+            let name = name
+                .split(',')
+                .next()
+                .unwrap_or(name)
+                .replace(|character: char| !character.is_ascii_alphanumeric(), "-");
             let mut lines: Vec<_> = steps.iter().map(Instruction::to_string).collect();
             if lines.is_empty() {
                 // The failure needs no fault, but a scenario must have at least one line.

@@ -136,9 +136,11 @@ fn a_store_that_cannot_boot_alone_skips_that_size() {
 /// A checkout with the store in Go, in the design `textbook`.
 fn with_tinykv() -> Checkout {
     let checkout = Checkout::with_python();
-    let store = repository().join("harness/tests/fixtures/tinykv");
     let mut build = checkout.program("go", "build -trimpath -buildvcs=false -o");
-    run_command(0, build.arg(checkout.path("tinykv")).current_dir(&store));
-    std::fs::copy(store.join("kv.toml"), checkout.path("kv.toml")).expect("the store has a description");
+    run_command(
+        0,
+        build.arg(checkout.path("server")).current_dir(repository().join("harness/tests/fixtures/tinykv")),
+    );
+    checkout.write("kv.toml", &checkout.read("tinykv/kv.toml").replace("./tinykv", "./server"));
     checkout
 }

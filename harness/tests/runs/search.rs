@@ -222,15 +222,12 @@ fn the_ending_of_a_script_does_not_hide_a_stuck_node() {
 }
 
 #[apply(case)]
-fn a_variant_finds_a_bug_that_its_test_misses_and_names_its_changes() {
+fn the_story_of_a_variant_names_its_test_and_its_changes() {
     require_exactness();
     let checkout = Checkout::new();
-    // The test never restarts a node.
-    let store = "--system black-box --bug forget-vote --jobs 1 --seed 1";
-    checkout.run(0, &format!("test --scenario raft/one-vote {store}"));
-
-    let run = "{ system = 'black-box', bug = 'forget-vote', scenario = 'raft/one-vote' }";
-    checkout.write("search.toml", &format!("entries = [{{ name = 'a', search = true, run = {run} }}]"));
-    let text = checkout.run(1, "suite ./search.toml --runs 12 --jobs 1 --seed 1 --shrink-budget 0");
-    assert_contains(&text, &["raft/one-vote, varied: ", "restart"]);
+    write_search(&checkout, "black-box", "variants", "bug = 'ack-before-commit', nodes = 3");
+    checkout.edit("search.toml", "search = true", "search = true, expect = 'valid'");
+    let text = checkout.run(1, "suite ./search.toml --runs 3 --jobs 1 --seed 1 --shrink-budget 0");
+    let name = text.split_whitespace().skip_while(|word| *word != "explain").nth(3).expect("a failure");
+    assert_contains(&checkout.run(1, &format!("explain {name}")), &[", varied: "]);
 }

@@ -56,7 +56,8 @@ impl ScheduleContext<'_> {
         (has_hold || !needs_hold) && self.check_scenario(&alone, ChosenBy::Seed).is_ok()
     }
 
-    /// Returns `None` for a step that only proves something to its test.
+    /// Returns a step that asks no more than any script may, or `None` if it only proves something to its
+    /// test.
     fn loosened(&self, step: Instruction, factor: u64) -> Option<Instruction> {
         Some(match step.unmarked() {
             // A node that a change has taken down would make the first three end the run.
@@ -72,6 +73,13 @@ impl ScheduleContext<'_> {
             {
                 Instruction::StepCommand(StepCommand::Write(WRITES_MAX.min(times * factor), nodes.clone()))
                     .optional()
+            }
+            // A test may count on a strict disk because it has synced the files of the boot. A variant may
+            // not.
+            Instruction::Inject(injection) if injection.params.has_word("mode", "strict") => {
+                let mut injection = injection.clone();
+                injection.params.set(injection.fault.params, "mode", "ext4").expect("it is the default");
+                Instruction::Inject(injection)
             }
             _ => step,
         })
