@@ -36,6 +36,7 @@ pub fn routes(raft: Raft, store: Store) -> Router {
         .route("/members", get(members))
         .route("/members/{id}", post(add_learner).delete(remove))
         .route("/members/{id}/promote", post(promote))
+        .route("/voters", post(replace_voters))
         .route("/transfer/{id}", post(transfer))
         .route("/snapshot", post(snapshot))
         .route("/backup", post(backup))
@@ -154,15 +155,19 @@ async fn digest(State(node): State<Node>) -> Reply<Json<Value>> {
     Ok(Json(json!({ "index": data.index, "digest": disk::checksum(&serde_json::to_vec(&data.values)?) })))
 }
 
+/// Lists the configuration that this node uses: the latest one in its log, even if it is not committed.
 async fn members(State(node): State<Node>) -> Json<Value> {
     let stored = node.metrics().membership_config;
     let voters: BTreeSet<u64> = stored.voter_ids().collect();
-    let nodes = stored.membership().nodes();
-    Json(
-        nodes
-            .map(|(id, node)| json!({ "id": id, "address": node.addr, "learner": !voters.contains(id) }))
-            .collect(),
-    )
+    // A joint configuration has two sets of voters, and the new one comes last.
+    let new_voters = stored.membership().get_joint_config().last().cloned().unwrap_or_default();
+
+    let describe = |(id, node): (&u64, &BasicNode)| {
+        let learner = !voters.contains(id);
+        let leaving = !learner && !new_voters.contains(id);
+        json!({ "id": id, "address": node.addr, "learner": learner, "leaving": leaving })
+    };
+    Json(stored.membership().nodes().map(describe).collect())
 }
 
 // A membership change can append two entries and fail on the second. These handlers therefore
@@ -197,6 +202,19 @@ async fn remove(State(node): State<Node>, Path(id): Path<u64>) -> Reply {
     let change =
         if node.is_voter(id) { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
     node.raft.change_membership(change, false).await?;
+    Ok(())
+}
+
+/// Makes `ids` the voters, and removes all other voters from the cluster. New voters must be learners.
+///
+/// If the leader fails between the two entries, the next leader stays in the joint configuration. The same
+/// request then appends only the final one.
+async fn replace_voters(State(node): State<Node>, Query(query): Parameters) -> Reply {
+    let ids: Result<BTreeSet<u64>, _> = required(&query, "ids")?.split(',').map(str::parse).collect();
+    let ids = ids.map_err(|error| Failure::Refused(StatusCode::BAD_REQUEST, format!("ids: {error}")))?;
+
+    may_change(&node).await?;
+    node.raft.change_membership(ChangeMembers::ReplaceAllVoters(ids), false).await?;
     Ok(())
 }
 
