@@ -228,7 +228,7 @@ impl Pending {
         };
         let lost: Vec<_> = self.reads.extract_if(.., is_lost).collect();
 
-        // Under a new ID, because the leader takes a late heartbeat response with the old one as confirmation.
+        // Under a new ID, so that responses to the earlier request cannot confirm this one.
         for (_, read) in lost {
             let id = self.next_id();
             raft.read_index(id.clone());
