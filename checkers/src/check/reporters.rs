@@ -165,7 +165,9 @@ fn reporters(kind: ViolationKind) -> &'static [&'static Checker] {
         | LogsDifferBeforeACommonEntry => &[&raft::log_matching::CHECKER],
         LeaderWithoutACommittedEntry => &[&raft::leader_completeness::CHECKER],
         MembershipChangeUndone => &[&raft::lasting_members::CHECKER],
-        DifferentMembers | WrongMembers | DifferentSettings => &[&raft::same_configuration::CHECKER],
+        DifferentMembers | WrongMembers | JointConfigurationNeverLeft | DifferentSettings => {
+            &[&raft::same_configuration::CHECKER]
+        }
         NewLeaderAppendedNoNoOp
         | ReadBeforeAnEntryOfTheTermWasCommitted
         | ReadOfAnOlderStateAfterARestart

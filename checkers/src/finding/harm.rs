@@ -140,6 +140,7 @@ impl ViolationKind {
             | Self::LogsDifferBeforeACommonEntry
             | Self::DifferentMembers
             | Self::WrongMembers
+            | Self::JointConfigurationNeverLeft
             | Self::DifferentSettings
             | Self::TermLostAtARestart
             | Self::VoteLostAtARestart

@@ -55,6 +55,7 @@ pub enum ViolationKind {
     MembershipChangeUndone,
     DifferentMembers,
     WrongMembers,
+    JointConfigurationNeverLeft,
     DifferentSettings,
     TermLostAtARestart,
     VoteLostAtARestart,

@@ -10,7 +10,7 @@
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
-use evidence::history::{Event, EventIndex, FaultAction, NodeId, Source, Time, is_write};
+use evidence::history::{Event, EventIndex, FaultAction, FaultEffect, NodeId, Source, Time, is_write};
 use evidence::text::{count, seconds};
 use evidence::timeline::leadership_intervals;
 
@@ -87,9 +87,9 @@ fn last_change(
     heal: EventIndex,
     healed_at: Time,
 ) -> Option<(bool, (Time, EventIndex))> {
-    let mut removals =
-        faults.iter().filter(|fault| fault.effect.removed.contains(&node) && fault.began <= healed_at);
-    let removal = removals.next_back()?;
+    let changes_it = |effect: &FaultEffect| effect.removed.contains(&node) || effect.arrived.contains(&node);
+    let mut removals = faults.iter().filter(|fault| changes_it(&fault.effect) && fault.began <= healed_at);
+    let removal = removals.next_back().filter(|last| last.effect.removed.contains(&node))?;
     let removed_at = removal.removed_at()?;
 
     // A request for an earlier change can still be on its way if it was sent to a leader that was replaced.

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::Observable;
-use evidence::history::NodeId;
 use evidence::history::trace::{Members, Place, ReportedSettings, TraceEvent};
+use evidence::history::{Event, FINAL_HEAL, NodeId, Source};
 use evidence::text::{count, names};
 use evidence::{Evidence, receipts};
 
@@ -27,7 +27,24 @@ pub(crate) const CHECKER: Checker = Checker {
     ..Checker::new(check)
 };
 
+/// Only the final heal counts, because other faults may keep an earlier one from finishing the change.
+fn still_joint(evidence: &Evidence) -> Option<Violation> {
+    evidence.history.incidents().iter().find_map(|(index, event)| {
+        let Event::Fault { fault, receipt, .. } = event else { return None };
+        let node = receipt.nodes_of(Source::StillJoint).next().filter(|_| fault == FINAL_HEAL)?;
+        let text = format!(
+            "all faults had ended, and the request was repeated, but the leader and a majority still reported that {node} was leaving"
+        );
+        let events = vec![evidence.history.locate(*index)];
+        Some(Violation::new(ViolationKind::JointConfigurationNeverLeft, vec![text], events))
+    })
+}
+
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if let Some(violation) = still_joint(evidence) {
+        return Finding::new(Opportunities::new(1, ""), vec![violation], String::new());
+    }
+
     let reports = reports(evidence).collect::<Vec<_>>();
     let Some(&(_, first)) = reports.first() else {
         return Finding::skipped("no node reported its configuration");

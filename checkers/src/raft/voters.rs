@@ -58,20 +58,24 @@ fn logged_counts(evidence: &Evidence) -> Vec<(Time, u64)> {
 /// votes. That returns `None` if the system has removed voters by itself.
 ///
 /// A winner has all committed entries, but may not have applied the last change among them. So a removal may
-/// matter even after its heal, until a later one has been committed.
+/// matter even after its heal, until a later one has been committed. A replacement has two entries, so
+/// a winner knows at least the first, and needs a majority of the new voters.
 pub(super) fn electorates(evidence: &Evidence) -> impl Fn(Time, Time) -> Option<Configurations> {
     let counts = logged_counts(evidence);
     let mut removals = disturbances(evidence);
     removals.retain(|fault| !fault.effect.removed.is_empty());
     move |began, won| {
         let committed = removals.iter().filter(|fault| fault.removed_at().is_some_and(|at| at <= began));
-        let since = committed.map(|fault| fault.began).max().unwrap_or(0);
+        let settled = |fault: &Disturbance| fault.removed_at().filter(|_| !fault.effect.arrived.is_empty());
+        let since = committed.map(|fault| settled(fault).unwrap_or(fault.began)).max().unwrap_or(0);
         let may_matter = |fault: &&Disturbance| fault.touches(since, won);
         let possible =
             possible_voters(&evidence.expectations.nodes, removals.iter().filter(may_matter), since, won);
         let is_requested = |&(at, count): &(Time, u64)| {
-            let removed =
-                removals.iter().filter(|fault| fault.touches(at, at)).map(|fault| fault.effect.removed.len());
+            let removed = removals
+                .iter()
+                .filter(|fault| fault.touches(at, at))
+                .map(|fault| fault.effect.removed.len() + fault.effect.arrived.len());
             count as usize + removed.sum::<usize>() >= evidence.expectations.nodes.len()
         };
         let mut logged = counts.iter().filter(|(at, _)| (since.max(booted_at(evidence))..=won).contains(at));

@@ -43,6 +43,8 @@ pub(super) struct Value {
     parts: BTreeMap<String, String>,
     /// The values of other lists with which it makes no sense.
     not_with: Vec<String>,
+    /// Whether its combinations only add to the sample of the others, whose names may be in use.
+    extends_sample: bool,
     pub nodes: Option<Vec<u16>>,
     pub runs: Option<u64>,
     #[serde(deserialize_with = "options")]
@@ -87,6 +89,7 @@ impl Alternatives {
                 "`alternatives` has no combination: a list is empty, or `not-with` excludes all".to_owned()
             );
         }
+        all[0].is_in_sample = self.alternatives.is_empty();
         draw_sample(&mut all);
         for name in &self.always_run {
             let named = all.iter_mut().find(|combination| combination.name() == *name);
@@ -132,16 +135,17 @@ fn draw_sample(all: &mut [Combination<'_>]) {
     }
 
     let mut times = vec![0_usize; numbers.len()];
-    loop {
-        let merit = |position: &usize| {
-            let own = pairs[*position].iter().map(|&pair| times[pair]);
-            (own.clone().filter(|&earlier| earlier == 0).count(), Reverse(own.sum::<usize>()))
-        };
-        let best = (0..all.len()).rev().max_by_key(merit).expect("there is a combination");
-        all[best].is_in_sample = true;
-        pairs[best].iter().for_each(|&pair| times[pair] += 1);
-        if !times.contains(&0) {
-            return;
+    let without_extensions = (0..all.len()).filter(|&it| !all[it].values().any(|value| value.extends_sample));
+    for candidates in [without_extensions.collect(), Vec::from_iter(0..all.len())] {
+        loop {
+            let merit = |position: usize| {
+                let own = pairs[position].iter().map(|&pair| times[pair]);
+                (own.clone().filter(|&earlier| earlier == 0).count(), Reverse(own.sum::<usize>()))
+            };
+            let best = candidates.iter().copied().rev().max_by_key(|&position| merit(position));
+            let Some(best) = best.filter(|&best| merit(best).0 > 0) else { break };
+            all[best].is_in_sample = true;
+            pairs[best].iter().for_each(|&pair| times[pair] += 1);
         }
     }
 }

@@ -64,6 +64,9 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
         Needs::Versions if system.is_built_in => {
             return Err(Error::harness(format!("{name} has only one version")));
         }
+        Needs::Membership if fault.replaces_members() => {
+            (Action::Replace, "has no replacement of voters that the harness can request")
+        }
         Needs::Membership if fault.removes_members() => {
             (Action::Remove, "has no membership change that the harness can request")
         }

@@ -197,7 +197,10 @@ impl<I: Injector> Nemesis<'_, I> {
     /// The same if the removals whose outcome is open have been committed, and if they have been lost.
     fn possible_connectivities(&mut self) -> [StablePeriod; 2] {
         let mut effects: Vec<_> = self.faults.effects().collect();
-        effects.iter_mut().filter(|effect| effect.abandoned).for_each(|effect| effect.removed.clear());
+        for effect in effects.iter_mut().filter(|effect| effect.abandoned) {
+            // Those that would have arrived stay learners.
+            effect.removed = std::mem::take(&mut effect.arrived);
+        }
         [self.connectivity(), self.connectivity_under(effects)]
     }
 

@@ -210,6 +210,10 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.values().map(|(open, _)| open.changes.effect())
     }
 
+    pub(super) fn is_joint(&self) -> bool {
+        self.open.values().any(|(open, _)| open.changes.is_joint())
+    }
+
     pub(super) fn down(&mut self) -> BTreeSet<NodeId> {
         self.injector.nodes().into_iter().filter(|&node| self.injector.is_down(node)).collect()
     }
@@ -351,11 +355,15 @@ impl<'a, I: Injector> Injections<'a, I> {
                     return Some(format!("{} is still being healed", other.injection.fault.name));
                 }
                 Stage::Retrying(_) => {}
-                _ => remaining.retain(|node| !other.nodes.contains(node)),
+                _ => {
+                    remaining.retain(|node| !other.nodes.contains(node));
+                    remaining.extend(other.changes.effect().arrived);
+                }
             }
         }
 
-        let leaves_none = fault.removes_members() && remaining.iter().all(|node| nodes.contains(node));
+        let only_removes = fault.removes_members() && !fault.replaces_members();
+        let leaves_none = only_removes && remaining.iter().all(|node| nodes.contains(node));
         leaves_none.then(|| "no member would be left".to_owned())
     }
 
@@ -395,7 +403,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         // record it.
         let Injection { fault, target, .. } = open.injection;
         let effect = open.changes.effect();
-        self.removed.extend(&effect.removed);
+        self.removed.extend(effect.removed.union(&effect.arrived));
 
         if open.nodes.len() < self.injector.nodes().len()
             && !open.changes.is_empty()

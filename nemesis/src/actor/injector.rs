@@ -93,6 +93,10 @@ pub trait Changes: Default {
     fn effect(&self) -> FaultEffect;
     /// The time at which the fault began to act; `None` if this was the start of the injection.
     fn began(&self) -> Option<Duration>;
+    /// Whether its change of members is open, and a node reports a joint configuration.
+    fn is_joint(&self) -> bool {
+        false
+    }
 }
 
 /// The result of an injection or a heal, and the changes of the fault that are still in force.

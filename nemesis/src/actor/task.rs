@@ -23,6 +23,7 @@
 //! been abandoned.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Scope;
 use std::time::Duration;
@@ -241,6 +242,10 @@ impl Changes for ActiveFault {
     /// time.
     fn began(&self) -> Option<Duration> {
         self.acts_from
+    }
+
+    fn is_joint(&self) -> bool {
+        self.is_joint.load(Ordering::Relaxed)
     }
 }
 

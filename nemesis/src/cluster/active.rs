@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use evidence::history::{FaultEffect, NodeId};
@@ -46,6 +47,11 @@ pub struct ActiveFault {
     pub removed: BTreeSet<NodeId>,
     /// Those of them that a majority has reported as learners.
     pub(crate) learners: BTreeSet<NodeId>,
+    /// Nodes that take the place of the removed ones.
+    pub(crate) arrived: BTreeSet<NodeId>,
+    /// Whether a node reports a joint configuration while the change is open. The copies of this value share
+    /// it, so the schedule sees each report at once.
+    pub(crate) is_joint: Arc<AtomicBool>,
     /// Whether the removal is meant not to commit.
     pub(crate) abandoned: bool,
     /// Whether a change of members was requested from a leader that did not apply it.
@@ -170,6 +176,7 @@ impl ActiveFault {
             && self.slowed.is_empty()
             && self.armed.is_empty()
             && self.removed.is_empty()
+            && self.arrived.is_empty()
             && self.clients.is_empty()
             && !self.pauses_writes
             && self.cut.is_empty()
@@ -203,6 +210,7 @@ impl ActiveFault {
             wiped: self.wiped.clone(),
             compacting: self.compacting.clone(),
             removed: self.removed.clone(),
+            arrived: self.arrived.clone(),
             learners: &self.learners & &self.removed,
             abandoned: self.abandoned && !self.removed.is_empty(),
             stale_request: self.stale_request && !self.removed.is_empty(),

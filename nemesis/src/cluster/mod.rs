@@ -149,6 +149,16 @@ pub trait Membership {
     /// Removes the node from the cluster. The process of the removed node continues to run, unless the system
     /// stops it. A request that `overtakes` does not wait for the answers to earlier changes.
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()>;
+
+    /// Replaces voters in one request. No other request waits for its answer, because the members must be
+    /// readable while the change is open.
+    fn replace(&mut self, replacement: &Replacement) -> Answer<()>;
+
+    /// Repeats the last request that has asked for the removal of this node, which may be a replacement.
+    fn repeat_removal(&mut self, node: NodeId) -> Answer<()> {
+        self.remove(node, false)
+    }
+
     /// Requests that the leader transfers its leadership to this node. The answer is `Ok` only if the former
     /// leader confirms that this node is its successor.
     fn transfer(&mut self, to: NodeId) -> Answer<()>;
@@ -192,6 +202,19 @@ pub enum Suffrage {
     Voter,
     /// The member replicates the log, but does not vote.
     Learner,
+    /// The member votes only in the old half of a joint configuration.
+    Leaving,
+}
+
+/// A change of several voters at once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replacement {
+    /// The voters that leave.
+    pub leaving: BTreeSet<NodeId>,
+    /// The learners that become voters.
+    pub arriving: BTreeSet<NodeId>,
+    /// All voters after the change.
+    pub voters: BTreeSet<NodeId>,
 }
 
 /// Pauses the clients that are connected to a node.

@@ -99,6 +99,7 @@ pub const FAULTS: &[&Fault] = &[
     &clock::skews::CLOCK_FREEZE,
     &clock::skews::CLOCK_STROBE,
     &members::REMOVE_MEMBER,
+    &members::replace::REPLACE_MEMBERS,
     &members::transfer::TRANSFER_LEADERSHIP,
     &disk::power::POWER_LOSS,
     &disk::power::TORN_WRITE,
@@ -237,7 +238,12 @@ impl Fault {
 
     /// Whether the fault removes its targets from the members.
     pub fn removes_members(&self) -> bool {
-        [members::REMOVE_MEMBER.name, members::WIPE.name].contains(&self.name)
+        [members::REMOVE_MEMBER.name, members::WIPE.name].contains(&self.name) || self.replaces_members()
+    }
+
+    /// Whether other nodes take the place of the targets.
+    pub fn replaces_members(&self) -> bool {
+        self.name == members::replace::REPLACE_MEMBERS.name
     }
 
     /// Parses a target.

@@ -181,6 +181,8 @@ pub enum Condition {
     Injected,
     /// No heal is in progress. In a stepped run, restarted nodes also get time for their startup commands.
     Healed,
+    /// A change of members is still open, and a node reports a joint configuration.
+    Joint,
     /// A new write has succeeded. The wait sends one to the leader. If `availability` is checked, it outlasts
     /// the limit of that checker, and fails at once if the faults leave no connected majority.
     Served,
@@ -209,9 +211,10 @@ pub enum Condition {
 
 impl Condition {
     /// The conditions without arguments.
-    pub(super) const NAMED: [(&str, Self); 8] = [
+    pub(super) const NAMED: [(&str, Self); 9] = [
         ("injected", Self::Injected),
         ("healed", Self::Healed),
+        ("joint", Self::Joint),
         ("served", Self::Served),
         ("caught-up", Self::CaughtUp),
         ("recovered", Self::Recovered),

@@ -14,7 +14,7 @@ use evidence::history::NodeId;
 use evidence::timeline::CounterValues;
 use nemesis::cluster::{
     ActiveFault, Answer, Clients, Cluster, ClusterError, Disks, Failpoints, Links, Maintenance, Membership,
-    Processes, Suffrage,
+    Processes, Replacement, Suffrage,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -490,6 +490,13 @@ impl Membership for TestCluster {
             Flaw::RemovalNotCommitted => self.uncommitted = Some(node),
             _ => drop(self.members.remove(&node)),
         }
+        Answer::known(Ok(()))
+    }
+
+    fn replace(&mut self, replacement: &Replacement) -> Answer<()> {
+        assert!(replacement.arriving.iter().all(|node| self.members[node] == Suffrage::Learner));
+        self.members.extend(replacement.arriving.iter().map(|&node| (node, Suffrage::Voter)));
+        self.members.retain(|node, _| !replacement.leaving.contains(node));
         Answer::known(Ok(()))
     }
 

@@ -113,6 +113,8 @@ pub enum Source {
     MemberList,
     /// Like `MemberList`, if the system has refused the last request to make this node a voter again.
     RefusedReturn,
+    /// Like `MemberList`, if one leader has kept this node in a joint configuration despite all requests.
+    StillJoint,
     /// The leader and a majority have reported this node as a voter before a heal asked for anything.
     FoundVoter,
     /// The same, if they have not reported it as a member.
@@ -174,9 +176,11 @@ impl Observation {
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
             Source::DiskJournal | Source::DiskLoss | Source::TornFile | Source::UnusedDisk => "disk journal",
-            Source::MemberList | Source::RefusedReturn | Source::FoundVoter | Source::FoundRemoved => {
-                "members"
-            }
+            Source::MemberList
+            | Source::RefusedReturn
+            | Source::StillJoint
+            | Source::FoundVoter
+            | Source::FoundRemoved => "members",
             Source::Response => "response",
             Source::Traces => "traces",
             Source::Simulation => "simulation",

@@ -37,6 +37,9 @@ pub struct Disturbance {
     pub(crate) injected: Time,
     /// The start and the end of the heal. Only a change of members without proof lasts longer.
     pub(crate) healing: Option<(Time, Time)>,
+    /// The start of the heal of a replacement by which nodes that this fault has removed may have arrived.
+    /// They stay voters after that heal.
+    overtaken: Option<Time>,
 }
 
 impl Disturbance {
@@ -53,7 +56,8 @@ impl Disturbance {
 
     /// Returns whether the nodes that the fault removes were certainly no voters from `from` to `until`.
     pub(crate) fn has_removed(&self, from: Time, until: Time) -> bool {
-        self.removed_at().is_some_and(|at| at <= from) && self.healing.is_none_or(|(began, _)| until <= began)
+        let mut ends = self.healing.map(|(began, _)| began).into_iter().chain(self.overtaken);
+        self.removed_at().is_some_and(|at| at <= from) && ends.all(|end| until <= end)
     }
 
     /// Returns the time from the proof of the injection to the start of the heal, in which the fault has
@@ -113,11 +117,13 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 heal: None,
                 injected: *time,
                 healing: None,
+                overtaken: None,
             }),
             Event::Fault {
                 time, began, injection, fault, action: FaultAction::Heal, nodes, receipt, ..
             } => {
                 let mut returned = BTreeSet::new();
+                let mut arrived = BTreeSet::new();
                 for healed in undone(&mut all, *injection, fault, nodes) {
                     // A change of members without proof, or a stale request for it, can still commit later,
                     // so it stays possible.
@@ -126,15 +132,21 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     let is_over = keeps_members || (healed.shown && !healed.effect.stale_request);
                     healed.ended = is_over.then_some(*time);
                     healed.heal = Some(index);
+                    arrived.extend(healed.effect.arrived.iter().copied());
                     healed.healing = Some((*began, *time));
                     if is_over && !healed.effect.abandoned {
                         returned.extend(healed.effect.removed.iter().copied());
                     }
                 }
 
-                // The proof that a node has left and returned since then ends this doubt.
                 for earlier in open(&mut all) {
-                    if earlier.heal.is_some() && earlier.effect.removed.is_subset(&returned) {
+                    if !earlier.effect.removed.is_disjoint(&arrived) {
+                        earlier.overtaken.get_or_insert(*began);
+                    }
+                    // The proof that a node has left and returned since then ends this doubt.
+                    if earlier.heal.is_some()
+                        && (&earlier.effect.removed | &earlier.effect.arrived).is_subset(&returned)
+                    {
                         earlier.ended = Some(*time);
                     }
                 }
@@ -153,6 +165,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     heal: None,
                     injected: began,
                     healing: None,
+                    overtaken: None,
                 });
             }
             Event::Stage { time, stage: RunStage::Recovery } => {

@@ -5,7 +5,8 @@
 //! the run begins. While a fault is being installed or healed, its effect may be incomplete. So a period with
 //! an incomplete effect is not *settled*, and checkers draw no conclusions from this period. A membership
 //! change is different: it can take a minute, but only one node is in doubt. So a majority counts only if it
-//! does not need this node, in either the old or the new configuration.
+//! does not need this node, in either the old or the new configuration. During a replacement, it must be a
+//! majority of both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,20 +31,29 @@ pub fn possible_voters<'a>(
     until: Time,
 ) -> Configurations {
     let mut possible = Configurations::from([nodes.iter().copied().collect()]);
-    for fault in faults {
-        // The nodes of one fault leave and return one by one.
-        for &node in &fault.effect.removed {
-            let without: Configurations =
-                possible.iter().map(|voters| voters - &BTreeSet::from([node])).collect();
-            if fault.has_removed(from, until) {
-                possible.clear();
+    for fault in faults.filter(|fault| !fault.effect.removed.is_empty()) {
+        let FaultEffect { removed, arrived, .. } = &fault.effect;
+        let changed: Configurations = possible.iter().map(|voters| &(voters - removed) | arrived).collect();
+        if fault.has_removed(from, until) {
+            possible = changed;
+            continue;
+        }
+
+        // Nodes leave and return one by one, except in a replacement. Before that, its newcomers may have had
+        // to become learners.
+        let is_replacing = !arrived.is_empty() && fault.healing.is_none_or(|(began, _)| until <= began);
+        for &node in arrived.iter().chain(removed.iter().filter(|_| !is_replacing)) {
+            let node = BTreeSet::from([node]);
+            possible.extend(possible.iter().map(|voters| voters - &node).collect::<Vec<_>>());
+            if !is_replacing && !arrived.is_empty() {
+                possible.extend(possible.iter().map(|voters| voters | &node).collect::<Vec<_>>());
             }
-            possible.extend(without);
             if possible.len() > SETS_MAX {
                 // No set of nodes is a majority of no voters, so nothing is required.
                 return Configurations::from([BTreeSet::new()]);
             }
         }
+        possible.extend(changed);
     }
     possible
 }
@@ -149,7 +159,7 @@ impl StablePeriod {
         };
         for effect in effects {
             period.add(effect, &Impact::new(effect, period.slight_delay, election));
-            period.removed.extend(&effect.removed);
+            period.removed = &(&period.removed - &effect.arrived) | &effect.removed;
         }
         period
             .configurations
@@ -190,7 +200,16 @@ impl StablePeriod {
             let effect = &fault.effect;
             if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
                 self.add(effect, impact);
-                self.removed.extend(&effect.removed);
+                self.removed.retain(|node| !effect.arrived.contains(node));
+                // Until a replacement is certain, those that leave count towards the old majority.
+                let is_open = fault.removed_at().is_none_or(|at| self.from < at)
+                    && fault.healing.is_none_or(|(began, _)| self.until <= began);
+                if effect.arrived.is_empty() || !is_open {
+                    self.removed.extend(&effect.removed);
+                }
+            }
+            if !fault.has_removed(self.from, self.until) {
+                self.outside.extend(&effect.arrived);
             }
             if self.from < fault.injected {
                 self.outside.extend(&effect.removed);

@@ -4,10 +4,10 @@
 //! series compare it.
 
 use super::state::ClusterState;
-use crate::history::{MILLISECOND, NodeId};
+use crate::history::{MILLISECOND, NodeId, Time};
 use crate::trace::{PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TransferProgress};
 use crate::{Expectations, Observable};
-use Counting::{Answers, Duration, Elsewhere, Events, OnlyLive, Onsets, Value};
+use Counting::{Answers, Duration, Elsewhere, Events, OnlyLive, Onsets, Value, Writes};
 
 /// A number about a run.
 #[derive(Debug)]
@@ -44,6 +44,8 @@ pub(super) enum Counting {
     Value(fn(&ClusterState) -> Option<u64>),
     /// The successful operations, by node.
     Answers,
+    /// The acknowledged writes that this function accepts, by node. It gets the time of the request.
+    Writes(fn(&ClusterState, NodeId, Time) -> bool),
     /// The switch or the disks count it by node during the run, and no file records it.
     OnlyLive,
     /// A checker or a series computes it after the run.
@@ -86,11 +88,24 @@ pub const COUNTERS: &[Counter] = &[
         needs: &[],
         ..counter(Elsewhere)
     },
+    Counter {
+        name: "minority_writes",
+        about: "writes that were sent and acknowledged in a part of the network without a majority of the voters; a requested change of members counts as made",
+        needs: &[],
+        ..counter(Writes(is_minority_write))
+    },
     // Leaders.
     Counter {
         name: "leader_changes",
         about: "elections won after the first one; `until leader` waits for one",
         ..counter(Events(is_leader_change))
+    },
+    Counter {
+        name: "minority_leaders",
+        about: "elections won by a node that reached no majority of the voters; a requested change of members counts as made",
+        ..counter(Events(|state, node, event| {
+            is_leader_change(state, node, event) && state.links.lacks_majority(node)
+        }))
     },
     Counter {
         name: "term_rise",
@@ -434,6 +449,15 @@ fn is_quorumless_term(state: &ClusterState, node: NodeId, event: &TraceEvent) ->
     term > state.highest_term
         && !is_resignation
         && (state.links.lacks_majority(node) || state.links.connected_majority().is_none())
+}
+
+/// The node may have forwarded the write to any node that it reaches.
+fn is_minority_write(state: &ClusterState, node: NodeId, requested_at: Time) -> bool {
+    let links = &state.links;
+    state.last_cut.is_some_and(|cut| cut <= requested_at)
+        && links.topology.members().contains(&node)
+        && links.running.contains(&node)
+        && !links.possible_leaders().any(|leader| links.connected(node, leader))
 }
 
 fn is_term_jump(state: &ClusterState, _: NodeId, event: &TraceEvent) -> bool {

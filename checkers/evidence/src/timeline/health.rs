@@ -104,7 +104,7 @@ impl Impact {
         Self {
             halted: &effect.down | &effect.stopped,
             degraded,
-            dismissed: effect.removed.clone(),
+            dismissed: &effect.removed | &effect.arrived,
             cut: effect.cut.clone(),
             slow: effect.impaired_links.clone(),
             slight_delay: 0,

@@ -141,7 +141,12 @@ impl Timeline {
                     self.counts.reached.remove(&node);
                 }
             }
-            TimelineEvent::Answer { first_node: node, .. } => self.counts.add(ANSWERS, node, 1),
+            TimelineEvent::Answer { first_node, node, write } => {
+                self.counts.add(ANSWERS, first_node, 1);
+                if let Some((_, requested_at)) = write {
+                    self.count_write(node, requested_at);
+                }
+            }
             TimelineEvent::Request(..) | TimelineEvent::Incident(_) => {}
         }
         // Counters of conditions see the state after the event. Most events cannot change a condition, and
@@ -156,6 +161,16 @@ impl Timeline {
         for (position, counter) in COUNTERS.iter().enumerate() {
             if let Counting::Events(is_counted) = counter.counting
                 && is_counted(&self.state, node, event)
+            {
+                self.count(position, Some(node));
+            }
+        }
+    }
+
+    fn count_write(&mut self, node: NodeId, requested_at: Time) {
+        for (position, counter) in COUNTERS.iter().enumerate() {
+            if let Counting::Writes(is_counted) = counter.counting
+                && is_counted(&self.state, node, requested_at)
             {
                 self.count(position, Some(node));
             }

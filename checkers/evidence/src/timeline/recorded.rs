@@ -95,7 +95,9 @@ impl Timeline {
     fn total(&self, counter: &Counter) -> Option<u64> {
         let counted = self.counts.get(counter.name, None);
         match counter.counting {
-            Counting::Events(_) | Counting::Onsets(_) | Counting::Answers => Some(counted),
+            Counting::Events(_) | Counting::Onsets(_) | Counting::Answers | Counting::Writes(_) => {
+                Some(counted)
+            }
             Counting::Duration(_) => Some(counted / MILLISECOND),
             Counting::Value(value) => value(&self.state),
             Counting::OnlyLive | Counting::Elsewhere => None,

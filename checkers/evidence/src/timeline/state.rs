@@ -63,6 +63,8 @@ pub struct ClusterState {
     /// The times of the last won election and the last heal.
     pub(super) last_election: Time,
     pub(super) last_heal: Option<Time>,
+    /// When the last partition was proven, if one is in force.
+    pub(super) last_cut: Option<Time>,
     /// The latest invocation time of any acknowledged write.
     pub(super) last_write_request: Time,
     /// [`StablePeriod::allows_service`] of `links`, which each event needs and only faults change.
@@ -293,6 +295,9 @@ impl ClusterState {
                 // is not in force.
                 if *action == FaultAction::Inject && receipt.outcome != Outcome::Skipped {
                     self.outage.get_or_insert(0);
+                    if !effect.cut.is_empty() {
+                        self.last_cut = Some(event.time());
+                    }
                     self.faults.push(FaultInForce { identity, began: *began, effect: (**effect).clone() });
                 } else if let Some(healed) = self.faults.iter().position(|fault| fault.identity == identity) {
                     self.faults.remove(healed);
@@ -315,6 +320,7 @@ impl ClusterState {
         // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that
         // are in force.
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();
+        self.last_cut.take_if(|_| effects.iter().all(|effect| effect.cut.is_empty()));
         self.links = StablePeriod::under(&self.links.topology, &effects, 0);
         self.allows_service = self.links.allows_service();
         self.awaits_request |= self.links.disturbed

@@ -215,6 +215,12 @@ fn phrases_of_effect(
         both("NODES WAS killed", "NODES WAS restarted")
     } else if !effect.stopped.is_empty() {
         both("NODES WAS paused", "the pause of NODES ended")
+    } else if !effect.arrived.is_empty() {
+        let arrived = listed(&effect.arrived.iter().collect::<Vec<_>>());
+        both(
+            &format!("the harness asked to replace NODES by {arrived}"),
+            "the harness began to make all nodes voters again",
+        )
     } else if !effect.removed.is_empty() && effect.abandoned {
         both("the removal of NODES was requested", fate_of_removal(evidence, fault))
     } else if !effect.learners.is_empty() {

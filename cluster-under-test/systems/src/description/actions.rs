@@ -10,7 +10,7 @@ use std::path::Path;
 use evidence::history::{NodeId, Op};
 use evidence::text::log_lines::printable;
 use evidence::trace::{LogIndex, Progress};
-use nemesis::cluster::{Compacted, Suffrage};
+use nemesis::cluster::{Compacted, Replacement, Suffrage};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use serde_json::Value as Json;
 use super::DescriptionFile;
 use super::action_error::{ActionError, QUOTED_CHARS};
 use super::command_spec::{CommandOutput, CommandSpec};
-use super::pattern::Subject;
+use super::pattern::{Pattern, Subject};
 use super::values::{Placeholders, absolute, of_node};
 use crate::node::NodeSpec;
 
@@ -32,6 +32,7 @@ pub enum Action {
     Add,
     Promote,
     Remove,
+    Replace,
     Transfer,
     Compact,
     Compacted,
@@ -57,6 +58,7 @@ impl Action {
             Self::Promote | Self::Remove | Self::Transfer => {
                 &["target_id", "target_replica_id", "target_node", "target_address", "target_member"]
             }
+            Self::Replace => &["leaving", "arriving", "voters", "leaving_ids", "arriving_ids", "voter_ids"],
             Self::Backup => &["backup"],
             Self::Digest => &["index"],
             Self::Stacks => &["pid"],
@@ -174,7 +176,7 @@ impl DescriptionFile {
     /// Asks a node for the members.
     pub fn members(&self, asked: &NodeSpec) -> Result<MemberList, ActionError> {
         let CommandOutput { text, is_redirected, .. } = self.perform(Action::Members, asked, Vec::new())?;
-        let CommandSpec { list, id, learner, .. } =
+        let CommandSpec { list, id, learner, leaving, .. } =
             self.specs(Action::Members).last().cloned().unwrap_or_default();
 
         // Split the output into one item for each member.
@@ -210,8 +212,15 @@ impl DescriptionFile {
                     "the member {item} has neither the address nor the name of a node"
                 )));
             };
-            let is_learner = learner.as_ref().is_some_and(|pattern| pattern.is_match(&subject));
-            let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
+            let matches =
+                |pattern: &Option<Pattern>| pattern.as_ref().is_some_and(|it| it.is_match(&subject));
+            let suffrage = if matches(&leaving) {
+                Suffrage::Leaving
+            } else if matches(&learner) {
+                Suffrage::Learner
+            } else {
+                Suffrage::Voter
+            };
             members.insert(node, (suffrage, own.unwrap_or(node.0.to_string())));
         }
         Ok(MemberList { members, is_redirected })
@@ -239,6 +248,26 @@ impl DescriptionFile {
             own.push(("target_member".to_owned(), id));
         }
         self.perform(action, asked, own).map(drop)
+    }
+
+    /// Asks a node to replace voters in one change.
+    pub fn replace(&self, asked: &NodeSpec, replacement: &Replacement) -> Result<(), ActionError> {
+        let members = self.members(asked)?.members;
+        let mut own = Vec::new();
+        for (list, ids, nodes) in [
+            ("leaving", "leaving_ids", &replacement.leaving),
+            ("arriving", "arriving_ids", &replacement.arriving),
+            ("voters", "voter_ids", &replacement.voters),
+        ] {
+            // A repeated request may name a node that has left meanwhile.
+            let listed: Vec<_> = nodes.iter().filter_map(|node| Some(&*members.get(node)?.1)).collect();
+            if listed.is_empty() {
+                return Err(ActionError::Output(format!("none of {{{list}}} is a member")));
+            }
+            own.push((ids.to_owned(), listed.join(",")));
+            own.push((list.to_owned(), Placeholders::new(self, asked).as_members(nodes)));
+        }
+        self.perform(Action::Replace, asked, own).map(drop)
     }
 
     /// Asks the node to take a snapshot or to discard old revisions, and then verifies that it has.

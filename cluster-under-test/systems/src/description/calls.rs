@@ -40,7 +40,8 @@ impl DescriptionFile {
             let own = spec.expect.iter().chain(spec.save.values()).flat_map(Pattern::pointers);
             let mut pointers: Vec<_> = own.chain(&spec.list).cloned().collect();
             if let Some(list) = &spec.list {
-                let of_item = spec.id.iter().chain(&spec.learner).flat_map(Pattern::pointers);
+                let of_item =
+                    spec.id.iter().chain(&spec.learner).chain(&spec.leaving).flat_map(Pattern::pointers);
                 pointers.extend(of_item.map(|pointer| format!("{list}/0{pointer}")));
             }
             pointers

@@ -72,6 +72,9 @@ pub struct CommandSpec {
     pub(crate) id: Option<Pattern>,
     /// In `actions.members`: a member without a vote.
     pub(crate) learner: Option<Pattern>,
+    /// In `actions.members`: a member that votes only in the old half of a joint configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) leaving: Option<Pattern>,
 }
 
 /// What a command or a request has returned.

@@ -552,8 +552,11 @@ impl Description {
             ),
             (
                 action != Some(Action::Members)
-                    && (spec.list.is_some() || spec.id.is_some() || spec.learner.is_some()),
-                "`list`, `id` and `learner` belong to `actions.members`",
+                    && (spec.list.is_some()
+                        || spec.id.is_some()
+                        || spec.learner.is_some()
+                        || spec.leaving.is_some()),
+                "`list`, `id`, `learner` and `leaving` belong to `actions.members`",
             ),
             (
                 spec.list.as_ref().is_some_and(|list| !list.starts_with('/')),
@@ -572,10 +575,16 @@ impl Description {
     }
 
     fn check_actions(&self) -> Checked {
-        use Action::{Add, Compact, Compacted, Members, Promote, Remove, Settings, Status};
+        use Action::{Add, Compact, Compacted, Members, Promote, Remove, Replace, Settings, Status};
         let has = |action| self.actions.contains_key(&action);
-        let pairs =
-            [(Remove, Members), (Add, Remove), (Promote, Remove), (Settings, Members), (Compacted, Compact)];
+        let pairs = [
+            (Remove, Members),
+            (Add, Remove),
+            (Promote, Remove),
+            (Replace, Promote),
+            (Settings, Members),
+            (Compacted, Compact),
+        ];
         for (action, needed) in pairs {
             require(
                 !has(action) || has(needed),
@@ -588,12 +597,21 @@ impl Description {
             check_saved(action, specs)?;
         }
 
-        let shows_learners =
-            self.actions.get(&Members).is_some_and(|specs| specs.0.iter().any(|spec| spec.learner.is_some()));
+        let listing = self.actions.get(&Members).and_then(|specs| specs.0.last());
         require(
-            !has(Promote) || shows_learners,
+            !has(Promote) || listing.is_some_and(|spec| spec.learner.is_some()),
             "actions.promote",
             "`actions.members` needs the pattern `learner`",
+        )?;
+        require(
+            !has(Replace) || listing.is_some_and(|spec| spec.leaving.is_some()),
+            "actions.replace",
+            "`actions.members` needs the pattern `leaving`, for a voter that only the old half of a joint configuration has",
+        )?;
+        require(
+            !has(Replace) || !self.uses_placeholder("trace"),
+            "actions.replace",
+            "a trace cannot show a joint configuration; describe the log with [leader] instead",
         )?;
         require(
             !has(Status) || !self.uses_placeholder("trace"),

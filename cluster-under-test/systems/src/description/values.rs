@@ -1,5 +1,6 @@
 //! The values of the placeholders in a description file, for one node.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -228,6 +229,16 @@ impl<'a> Placeholders<'a> {
             "first" => listed.truncate(1),
             _ => {}
         }
+        self.for_each(&listed.into_iter().collect(), each, separator)
+    }
+
+    /// Lists these nodes in the form of `{members}`.
+    pub(super) fn as_members(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let table = &self.file.description.node;
+        self.for_each(nodes, &table.member, &table.separator)
+    }
+
+    fn for_each(&self, listed: &BTreeSet<NodeId>, each: &str, separator: &str) -> String {
         let mut texts = Vec::new();
         for &(id, address) in &self.node.members {
             if !listed.contains(&id) {

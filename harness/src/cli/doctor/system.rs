@@ -270,6 +270,10 @@ fn missing_fields(plan: &Plan, library: Option<&str>) -> Vec<String> {
         ),
         (is_traced || has(Action::Status), "`actions.status`: finds a follower that stays behind"),
         (has(Action::Remove), "`actions.members`, `remove` and `add`: for the tests of members"),
+        (
+            is_traced || has(Action::Replace) || !has(Action::Promote),
+            "`actions.replace`: for the tests of joint consensus, if one request can change several voters",
+        ),
         (is_traced || has(Action::Digest), "`actions.digest`: compares the states of the nodes"),
         (has(Action::Transfer), "`actions.transfer`: for the tests of transfers"),
     ];

@@ -16,7 +16,7 @@ mod tests;
 
 use evidence::Observable;
 use nemesis::faults::{self, Needs, Params};
-use nemesis::script::{Condition, Instruction, Script};
+use nemesis::script::{Condition, Injection, Instruction, Line, Script};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
@@ -80,8 +80,15 @@ impl Plan {
 
 impl ScheduleContext<'_> {
     /// Fails with the reason why the run has no variants of a test. They do without any fault but `hold`, and
-    /// a single node has no messages to hold.
+    /// a single node has no messages to hold. But a test of joint consensus is nothing without its change.
     pub(super) fn check_variants(&self, test: &Scenario) -> Result<()> {
+        for line in test.lines.iter().flatten() {
+            if let Line::Inject(Injection { fault, params, .. }, _) = line
+                && fault.replaces_members()
+            {
+                self.allows(fault, params, ChosenBy::Seed)?;
+            }
+        }
         if !test.needs(Needs::Steps) || self.plan.nodes == 1 {
             return self.check_raft();
         }

@@ -8,12 +8,15 @@
 //! new configuration.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evidence::history::Source::{FoundRemoved, FoundVoter, MemberList, RefusedReturn};
+use evidence::history::Source::{FoundRemoved, FoundVoter, MemberList, RefusedReturn, StillJoint};
 use evidence::history::{NodeId, Observation};
 
+use super::survey::{MemberSurvey, Members, REQUEST_INTERVAL, in_words};
 use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
 use crate::faults::Needs;
 use crate::faults::context::FaultContext;
@@ -24,114 +27,10 @@ use crate::faults::error::FaultResult;
 pub(in crate::faults) const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The interval at which the nemesis checks for answers.
-const POLL: Duration = Duration::from_millis(10);
-
-/// The minimum interval between two requests to the same node.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The members of the cluster, as reported by one node.
-type Members = BTreeMap<NodeId, Suffrage>;
+pub(super) const POLL: Duration = Duration::from_millis(10);
 
 pub(super) fn membership(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Membership> {
     Ok(cluster.membership().ok_or(Needs::Membership)?)
-}
-
-/// Collects the configurations that the nodes report. Each is asked by itself, so one that is cut off delays
-/// no other.
-#[derive(Default)]
-pub(in crate::faults) struct MemberSurvey {
-    asked: BTreeMap<NodeId, Answer<Members>>,
-    asked_at: BTreeMap<NodeId, Duration>,
-    reported: BTreeMap<NodeId, Members>,
-    /// Nodes that have answered at least one request, or for which at least one request has failed.
-    completed: BTreeSet<NodeId>,
-}
-
-impl MemberSurvey {
-    /// Handles the answers that have arrived, and sends a new request to each node without a pending request.
-    fn poll(&mut self, cluster: &mut dyn Cluster) -> FaultResult {
-        let now = cluster.now();
-        for node in cluster.topology().members() {
-            let is_due = self.asked_at.get(&node).is_none_or(|asked_at| now >= *asked_at + REQUEST_INTERVAL);
-            if is_due && !self.asked.contains_key(&node) {
-                self.asked.insert(node, membership(cluster)?.members(node));
-                self.asked_at.insert(node, now);
-            }
-            let Some(answer) = self.asked.get_mut(&node).and_then(Answer::take) else { continue };
-            self.asked.remove(&node);
-            self.completed.insert(node);
-            match answer {
-                Ok(members) => {
-                    self.reported.insert(node, members);
-                }
-                Err(ClusterError::Refused { .. } | ClusterError::Down(_)) => {
-                    self.reported.remove(&node);
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
-    }
-
-    /// The reports of the nodes that list themselves as members. A removed node does not receive later
-    /// configurations.
-    fn by_members(&self) -> impl Iterator<Item = (NodeId, &Members)> {
-        self.reported
-            .iter()
-            .map(|(&by, members)| (by, members))
-            .filter(|(by, members)| members.contains_key(by))
-    }
-
-    /// Searches for a configuration for which `wanted` returns true. A majority of the voters in this
-    /// configuration must also report a configuration for which `wanted` returns true. Returns these voters
-    /// and the configuration.
-    fn majority(&self, wanted: impl Fn(&Members) -> bool) -> Option<(Vec<NodeId>, &Members)> {
-        let agreeing: Vec<_> = self.by_members().filter(|(_, members)| wanted(members)).collect();
-        for &(_, members) in &agreeing {
-            let mut agreeing_voters = Vec::new();
-            for (node, _) in &agreeing {
-                if members.get(node) == Some(&Suffrage::Voter) {
-                    agreeing_voters.push(*node);
-                }
-            }
-            let voters = members.values().filter(|suffrage| **suffrage == Suffrage::Voter).count();
-            if 2 * agreeing_voters.len() > voters {
-                return Some((agreeing_voters, members));
-            }
-        }
-        None
-    }
-
-    /// The configuration that a majority of its voters report. The report of a single node is not sufficient,
-    /// because a node that was removed while it was cut off still reports the old configuration.
-    fn in_force(&self) -> Option<&Members> {
-        self.by_members().find_map(|(_, members)| {
-            self.majority(|reported| reported == members).map(|(_, in_force)| in_force)
-        })
-    }
-
-    /// The same, if the leader reports it too.
-    fn in_force_at(&self, leader: Option<NodeId>) -> Option<&Members> {
-        self.in_force().filter(|&members| leader.and_then(|node| self.reported.get(&node)) == Some(members))
-    }
-
-    /// The reports of all nodes, for a receipt: `n1: n1 n2 n3; n2: n1 n2`.
-    fn in_words(&self) -> String {
-        if self.reported.is_empty() {
-            return "no node reports the members".to_owned();
-        }
-        let reports = self.reported.iter().map(|(by, members)| format!("{by}: {}", in_words(members)));
-        reports.collect::<Vec<_>>().join("; ")
-    }
-}
-
-/// The members as text: `n1 n2 n3 (n4 is a learner)`.
-fn in_words(members: &Members) -> String {
-    let words = members.iter().map(|(node, suffrage)| match suffrage {
-        Suffrage::Voter => node.to_string(),
-        Suffrage::Learner => format!("({node} is a learner)"),
-    });
-    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Whether a majority of the members report that the node is a voter.
@@ -140,7 +39,7 @@ pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<b
     let seen = cx.wait_for(APPLIED_WITHIN, POLL, |cluster| {
         survey.poll(cluster)?;
         let is_voter = is_voter_for_majority(&survey, node).is_some();
-        Ok((is_voter || survey.completed.len() == cluster.topology().members().len()).then_some(is_voter))
+        Ok((is_voter || survey.has_asked(&cluster.topology().members())).then_some(is_voter))
     })?;
     Ok(seen.unwrap_or(false))
 }
@@ -157,35 +56,46 @@ pub(super) enum Ask {
 }
 
 /// Removes the node from the cluster, and verifies that a majority of the remaining members report a
-/// configuration without this node. With `is_abandoned`, verifies that this does not happen.
-///
-/// A request that is sent only once may commit or get lost, like a write. Both are correct, so it is enough
-/// that the leader has taken it. Returns whether the node was removed.
+/// configuration without this node. With `is_abandoned`, verifies that this does not happen. Returns whether
+/// the node was removed.
 pub(super) fn remove(
     cx: &mut FaultContext<'_>,
     node: NodeId,
     is_abandoned: bool,
     ask: Ask,
 ) -> FaultResult<bool> {
-    let has_asked = Cell::new(false);
     let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
     let request = |membership: &mut dyn Membership, members: &Members| {
-        if has_asked.replace(true) && ask != Ask::Repeatedly {
-            return None;
-        }
         if members.iter().any(|(other, suffrage)| *other != node && *suffrage == Suffrage::Voter) {
-            return Some(membership.remove(node, false));
+            return membership.remove(node, false);
         }
         let reason = "it is the last voter".to_owned();
-        Some(Answer::known(Err(ClusterError::Refused { action: "remove", node, reason })))
+        Answer::known(Err(ClusterError::Refused { action: "remove", node, reason }))
     };
 
     // An unanswered change would delay the survey of the members, and so this request.
-    let mut sent = None;
-    if ask == Ask::Blindly {
-        sent = Some(membership(cx.cluster)?.remove(node, true));
-        has_asked.set(true);
-    }
+    let sent = if ask == Ask::Blindly { Some(membership(cx.cluster)?.remove(node, true)) } else { None };
+    dismiss(cx, node, is_abandoned, ask, applied, sent, request)
+}
+
+/// Requests a change by which the node loses its vote, and returns whether it was `applied`.
+///
+/// A request that is sent only once may commit or get lost, like a write. Both are correct, so it is enough
+/// that the leader has taken it.
+pub(super) fn dismiss(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    is_abandoned: bool,
+    ask: Ask,
+    applied: impl Fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>,
+    sent: Option<Answer<()>>,
+    request: impl Fn(&mut dyn Membership, &Members) -> Answer<()>,
+) -> FaultResult<bool> {
+    let has_asked = Cell::new(sent.is_some());
+    let request = |membership: &mut dyn Membership, members: &Members| {
+        (!has_asked.replace(true) || ask == Ask::Repeatedly).then(|| request(membership, members))
+    };
+
     // Meanwhile, the nemesis must count on both configurations.
     let has_open_removal = std::mem::replace(&mut cx.active.abandoned, true);
     let change = until(cx, node, APPLIED_WITHIN, applied, sent, &request)?;
@@ -226,6 +136,8 @@ pub(in crate::faults) fn make_voter(
     let limit = deadline.saturating_sub(cx.cluster.now());
     let request = |membership: &mut dyn Membership, members: &Members| match members.get(&node) {
         None => Some(membership.add(node)),
+        // Some libraries leave it to the operator to finish a change that a new leader has inherited.
+        Some(Suffrage::Leaving) => Some(membership.repeat_removal(node)),
         // The system refuses a promotion until the node has caught up. A voter is not promoted again, because
         // that could hide a node that has missed the first promotion.
         Some(suffrage) => match rejoin(membership, node, members) {
@@ -312,7 +224,7 @@ fn until(
     cx: &mut FaultContext<'_>,
     node: NodeId,
     limit: Duration,
-    applied: Applied,
+    applied: impl Fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>,
     sent: Option<Answer<()>>,
     request: Request<'_>,
 ) -> FaultResult<Change> {
@@ -322,18 +234,22 @@ fn until(
     let mut requested_at = sent.as_ref().map(|_| began);
     let mut requested = sent;
     let mut before = None;
+    let mut first_seen = None;
     let mut was_taken = false;
     let mut refusal = None;
     let mut is_refused = false;
     let mut all_asked = BTreeSet::from_iter(asked);
     let mut again_at = began;
+    let is_joint = Arc::clone(&cx.active.is_joint);
 
     let seen = cx.wait_for(limit, POLL, |cluster| {
         survey.poll(cluster)?;
+        is_joint.store(survey.has_joint(), Ordering::Relaxed);
         if requested_at.is_none() {
             before = survey.in_force_at(cluster.leader()).cloned();
         }
         if let Some((by, members)) = applied(&survey, node) {
+            is_joint.store(false, Ordering::Relaxed);
             return Ok(Some((by, members.clone())));
         }
 
@@ -369,6 +285,7 @@ fn until(
             && cluster.now() >= again_at
             && let Some(members) = survey.in_force()
         {
+            first_seen.get_or_insert_with(|| members.clone());
             requested = request(membership(cluster)?, members);
             again_at = cluster.now() + REQUEST_INTERVAL;
             if requested.is_some() {
@@ -393,7 +310,14 @@ fn until(
             let refusal = refusal.map(|refusal| format!("; last error: {refusal}")).unwrap_or_default();
             let seen = format!("not applied within {waited_ms} ms; {}{refusal}", survey.in_words());
             let is_voter = is_voter_for_majority(&survey, node).is_some();
-            let source = if is_refused && !is_voter { RefusedReturn } else { MemberList };
+            let is_leaving = |members: &Members| members.get(&node) == Some(&Suffrage::Leaving);
+            let was_leaving = first_seen.as_ref().is_some_and(is_leaving);
+            let source = match survey.in_force_at(cx.cluster.leader()) {
+                // One leader has been asked for the whole time to finish the change.
+                Some(now) if is_leaving(now) && all_asked.len() == 1 && was_leaving => StillJoint,
+                _ if is_refused && !is_voter => RefusedReturn,
+                _ => MemberList,
+            };
             (None, source.saw(seen).on(node))
         }
     };

@@ -17,6 +17,8 @@ use crate::targets::Target;
 use changes::{Ask, add_learner, is_voter, is_voter_for_majority, make_voter, remove};
 
 pub(super) mod changes;
+pub(super) mod replace;
+mod survey;
 pub(super) mod transfer;
 
 const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
@@ -142,10 +144,11 @@ fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
     Ok(())
 }
 
-/// Makes the removed nodes voters again.
+/// Makes the removed nodes voters again, and also those that a replacement has made learners.
 pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     let deadline = cx.cluster.now() + RESTORED_WITHIN;
-    for node in cx.active.removed.clone() {
+    let nodes: Vec<_> = cx.active.removed.iter().chain(&cx.active.arrived).copied().collect();
+    for node in nodes {
         if others.removed.contains(&node) {
             cx.proof.note(Nemesis.saw("stays removed because of another fault").on(node));
         } else {
@@ -154,6 +157,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
             make_voter(cx, node, deadline, is_voter_for_majority)?;
         }
         cx.active.removed.remove(&node);
+        cx.active.arrived.remove(&node);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
-use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
+use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Replacement, Suffrage};
 use parking_lot::{Condvar, Mutex};
 use systems::{Action, DescriptionFile};
 
@@ -24,6 +24,8 @@ use crate::run::cluster::nodes::specs::NodeSpecs;
 /// An error that comes this soon is a refusal, and not a timeout.
 const PROMPT_ANSWER: Duration = Duration::from_millis(500);
 
+const NO_LEADER: &str = "no leader is known";
+
 #[derive(Clone)]
 pub(crate) struct MemberRequests {
     specs: Arc<NodeSpecs>,
@@ -33,6 +35,8 @@ pub(crate) struct MemberRequests {
     removals: Arc<Removals>,
     redirects: Arc<Redirects>,
     changes: Arc<MemberChanges>,
+    /// For each node whose last removal was part of a replacement, that replacement.
+    replacements: Arc<Mutex<BTreeMap<NodeId, Replacement>>>,
 }
 
 /// Determines the order in which changes and reads of the membership are sent.
@@ -183,7 +187,34 @@ impl Membership for MemberRequests {
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
         // Note this before the request is sent, because the node may end before the response arrives.
         self.removals.note_removal(node);
+        self.replacements.lock().remove(&node);
         self.change(Action::Remove, "remove", node, overtakes)
+    }
+
+    fn replace(&mut self, replacement: &Replacement) -> Answer<()> {
+        for &node in &replacement.leaving {
+            self.removals.note_removal(node);
+            self.replacements.lock().insert(node, replacement.clone());
+        }
+
+        let node = *replacement.leaving.first().expect("a voter leaves");
+        let refused = move |reason| ClusterError::Refused { action: "replace", node, reason };
+        let Some(leader) = self.nodes.leader() else {
+            return Answer::known(Err(refused(NO_LEADER.to_owned())));
+        };
+        let (api, replacement) = (self.api(), replacement.clone());
+        let leader = self.specs.for_node(leader).clone();
+        Answer::from_request(move || {
+            api.replace(&leader, &replacement).map_err(|error| refused(error.to_string()))
+        })
+    }
+
+    fn repeat_removal(&mut self, node: NodeId) -> Answer<()> {
+        let replacement = self.replacements.lock().get(&node).cloned();
+        match replacement {
+            Some(replacement) => self.replace(&replacement),
+            None => self.remove(node, false),
+        }
     }
 
     fn transfer(&mut self, to: NodeId) -> Answer<()> {
@@ -209,6 +240,7 @@ impl MemberRequests {
             removals,
             redirects: Arc::new(redirects),
             changes: Arc::default(),
+            replacements: Arc::default(),
         }
     }
 
@@ -220,7 +252,7 @@ impl MemberRequests {
     fn change(&self, change: Action, action: &'static str, node: NodeId, overtakes: bool) -> Answer<()> {
         let refused = move |reason| ClusterError::Refused { action, node, reason };
         let Some(leader) = self.nodes.leader() else {
-            return Answer::known(Err(refused("no leader is known".to_owned())));
+            return Answer::known(Err(refused(NO_LEADER.to_owned())));
         };
         let api = self.api();
         let leader_spec = self.specs.for_node(leader).clone();
