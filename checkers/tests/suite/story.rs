@@ -43,6 +43,7 @@
 //! fault power-loss inject installed damages n1 data/log n1
 //! fault kill heal installed seen rejoined n1 n1   (an observation from this source, about this node)
 //! fault demote inject installed n3    (to a learner; `remove-stale` leaves a request at a former leader)
+//! fault replace inject installed n2   (by n4, n5, …; `replace-open` was not seen to end)
 //! script 0                            (a script begins, whose first injection has this number)
 //! read-back n1                        (a step has read every key from this node)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
@@ -736,6 +737,12 @@ fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
         "pause" => FaultEffect { stopped: nodes, ..none },
         "demote" => FaultEffect { removed: nodes.clone(), learners: nodes, ..none },
         "remove" if fault.ends_with("stale") => FaultEffect { removed: nodes, stale_request: true, ..none },
+        "replace" => FaultEffect {
+            arrived: (4..).map(NodeId).take(nodes.len()).collect(),
+            removed: nodes,
+            abandoned: fault.ends_with("open"),
+            ..none
+        },
         "remove" => FaultEffect { removed: nodes, ..none },
         "bit" => FaultEffect { faulty_disk: nodes.clone(), corrupted: nodes, ..none },
         "hold" => FaultEffect { impaired: nodes.clone(), driven: nodes, ..none },

@@ -1,6 +1,6 @@
 //! Tests of the faults that need failpoints, membership changes or leadership transfers.
 
-use evidence::history::{NodeId, Outcome};
+use evidence::history::{NodeId, Outcome, Source};
 use nemesis::cluster::{Processes, Suffrage};
 use nemesis::faults::{FaultError, Needs, heal};
 
@@ -12,6 +12,7 @@ fn members(cluster: &TestCluster) -> String {
     let shown = cluster.members.iter().map(|(node, suffrage)| match suffrage {
         Suffrage::Voter => node.to_string(),
         Suffrage::Learner => format!("({node})"),
+        Suffrage::Leaving => format!("[{node}]"),
     });
     shown.collect::<Vec<_>>().join(" ")
 }
@@ -93,6 +94,36 @@ fn a_removed_node_is_not_asked_for_the_members() {
     healed(&mut cluster, &mut second);
     let receipt = healed(&mut cluster, &mut first);
     assert_outcome(&receipt, Outcome::Installed, "n1 members reported by n1 n2 n3 n4 n5: n1 n2 n3 n4 n5");
+}
+
+#[test]
+fn a_replacement_takes_the_learners_first_and_its_heal_makes_all_nodes_voters() {
+    let mut cluster = TestCluster::new(5);
+    cluster.members.insert(NodeId(4), Suffrage::Learner);
+    let (receipt, mut active) = injected(&mut cluster, "replace-members", &[2]);
+    assert_outcome(&receipt, Outcome::Installed, "n1 n3 n4 n5");
+    assert_eq!(active.effect().arrived, [NodeId(4)].into());
+    healed(&mut cluster, &mut active);
+
+    let (_, mut active) = injected(&mut cluster, "replace-members", &[1, 2]);
+    assert_eq!(members(&cluster), "n3 n4 n5");
+    assert_eq!(active.effect().arrived, [NodeId(4), NodeId(5)].into());
+    healed(&mut cluster, &mut active);
+    assert_eq!(members(&cluster), "n1 n2 n3 n4 n5");
+    assert!(active.is_empty());
+}
+
+#[test]
+fn a_heal_repeats_the_request_of_a_change_that_has_stayed_joint() {
+    let mut cluster = TestCluster::new(3);
+    cluster.members.insert(NodeId(2), Suffrage::Leaving);
+    let receipt = heal::everything(&mut cluster, &[NodeId(2)].into()).unwrap();
+    assert_outcome(&receipt, Outcome::Installed, "n1 n2 n3");
+
+    let mut cluster = TestCluster::new(3).with(Flaw::MembersFixed);
+    cluster.members.insert(NodeId(2), Suffrage::Leaving);
+    let receipt = heal::everything(&mut cluster, &[NodeId(2)].into()).unwrap();
+    assert!(receipt.has(Source::StillJoint), "{receipt:?}");
 }
 
 #[test]

@@ -210,7 +210,8 @@ impl Exits {
         let system = self.specs.system_of(node);
         let is_orderly = signal(status).is_none() && status.code() != Some(system.node.panic_status);
         // The kernel sends SIGKILL when memory runs out.
-        if logged.after_disk_error && signal(status) != Some(Signal::SIGKILL) {
+        let may_be_disk = logged.after_disk_error && signal(status) != Some(Signal::SIGKILL);
+        if may_be_disk && !shows_other_cause(logged) {
             return Some(ExitIntent::DiskError);
         }
         // A node may announce a deliberate exit as fatal, but a fatal error about anything else is a crash.
@@ -227,7 +228,7 @@ impl Exits {
         {
             return Some(ExitIntent::Retry);
         }
-        None
+        may_be_disk.then_some(ExitIntent::DiskError)
     }
 
     /// The nodes that have ended by themselves and stay down, so that no wait for them can succeed.
