@@ -205,7 +205,12 @@ impl<I: Injector> Nemesis<'_, I> {
     }
 
     fn has_majority(&mut self) -> bool {
-        self.possible_connectivities().iter().all(StablePeriod::spares_majority)
+        let [committed, lost] = self.possible_connectivities();
+        let is_replacing = self.faults.effects().any(|effect| effect.abandoned && !effect.arrived.is_empty());
+        if is_replacing {
+            return committed.joint_with(lost).spares_majority();
+        }
+        committed.spares_majority() && lost.spares_majority()
     }
 
     fn may_have_majority(&mut self) -> bool {

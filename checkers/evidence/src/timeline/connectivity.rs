@@ -167,6 +167,14 @@ impl StablePeriod {
         period
     }
 
+    /// Returns this state if a majority must also be one of the voters of `other`.
+    #[must_use]
+    pub fn joint_with(mut self, other: Self) -> Self {
+        self.removed = &self.removed & &other.removed;
+        self.configurations.extend(other.configurations);
+        self
+    }
+
     /// Adds the effects of a fault, except those on the members.
     fn add(&mut self, effect: &FaultEffect, impact: &Impact) {
         self.disturbed = true;
