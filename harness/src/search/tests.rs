@@ -106,14 +106,14 @@ fn the_tests_get_half_of_the_runs_and_in_the_end_each_combination() {
     let mut unvisited: BTreeSet<_> =
         all().into_iter().filter(Combination::is_test).map(|test| test.name).collect();
     let mut runs_of_tests = 0;
-    for run in 1..=400 {
+    for run in 1..=500 {
         let tests: Vec<_> = search.next().iter().map(|visit| visit.combination.is_test()).collect();
         assert!(tests.iter().all(|&is_test| is_test == tests[0]), "run {run} mixes tests with others");
         runs_of_tests += usize::from(tests[0]);
         search.run(1).iter().for_each(|(name, _)| _ = unvisited.remove(name));
         search.queue.start(&[]);
     }
-    assert_eq!((runs_of_tests, unvisited), (200, BTreeSet::new()));
+    assert_eq!((runs_of_tests, unvisited), (250, BTreeSet::new()));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn one_of_two_successive_visits_waits_for_the_recovery() {
 fn a_short_search_has_several_operator_actions() {
     let visited = Search::new(&Coverage::default(), 0, 1).run(1 + 11);
     let is_action =
-        |name: &String| ["+transfer-leadership", "+remove-member"].iter().any(|end| name.ends_with(end));
+        |name: &String| ["+transfer-leadership", "+remove-member", "+replace-members"].iter().any(|end| name.ends_with(end));
     let actions = visited.iter().filter(|(name, _)| is_action(name)).count();
     assert!(actions >= 3, "{actions} of {} visits", visited.len());
 }

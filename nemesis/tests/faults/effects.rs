@@ -76,6 +76,9 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                     assert!(effect.sync_delay_ms >= Some(10));
                     assert_eq!(FaultEffect { sync_delay_ms: None, ..effect }, shown(&cluster));
                 }
+                "replace-members" => {
+                    assert_eq!(effect, FaultEffect { arrived: [NodeId(5)].into(), ..shown(&cluster) });
+                }
                 "transfer-leadership" | "defragment" | "backup" => {
                     assert!(effect.is_empty(), "it is over at once");
                 }

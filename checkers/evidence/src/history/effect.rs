@@ -71,7 +71,8 @@ pub struct FaultEffect {
     /// Those of them that were added again as learners.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub learners: BTreeSet<NodeId>,
-    /// Learners that the same change makes voters in their place. The fault may first have made them learners.
+    /// Learners that the same change makes voters in their place. The fault may first have made them
+    /// learners.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub arrived: BTreeSet<NodeId>,
     /// Whether the removal was only requested, and was not seen to commit.
