@@ -200,8 +200,9 @@ fn one_of_two_successive_visits_waits_for_the_recovery() {
 #[test]
 fn a_short_search_has_several_operator_actions() {
     let visited = Search::new(&Coverage::default(), 0, 1).run(1 + 11);
-    let is_action =
-        |name: &String| ["+transfer-leadership", "+remove-member", "+replace-members"].iter().any(|end| name.ends_with(end));
+    let is_action = |name: &String| {
+        ["+transfer-leadership", "+remove-member", "+replace-members"].iter().any(|end| name.ends_with(end))
+    };
     let actions = visited.iter().filter(|(name, _)| is_action(name)).count();
     assert!(actions >= 3, "{actions} of {} visits", visited.len());
 }

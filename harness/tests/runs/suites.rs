@@ -70,8 +70,12 @@ fn raft_kv_passes_the_listed_tests(suite: &str) {
     let checkout = Checkout::new();
     let text = checkout.run(0, &format!("suite {suite}"));
 
-    let listed = listed_states(suite);
+    let mut listed = listed_states(suite);
     let reported = reported_states(&checkout, "results");
+    for (pattern, state) in listed.extract_if(.., |name, _| name.ends_with('*')).collect::<Vec<_>>() {
+        let named = reported.keys().filter(|test| test.starts_with(pattern.trim_end_matches('*')));
+        listed.extend(named.map(|test| (test.clone(), state.clone())));
+    }
     let tests: BTreeSet<&String> = listed.keys().chain(reported.keys()).collect();
     let mut differences = Vec::new();
     for test in tests {
