@@ -96,12 +96,9 @@ def mutants():
 
 
 def tests():
-    """Returns the commands that a mutant faces. Each entry of a suite is one, so that the first find ends the work."""
+    """Returns the commands that a mutant faces, the cheapest first."""
     commands = [["test", "--mode", "stepped", "--nodes", "3", "--seed", "1"]]
-    for suite in ["raft", "pre-vote"]:
-        entries = tomllib.loads((ROOT / f"harness/suites/{suite}.toml").read_text())["entries"]
-        commands += [["suite", suite, entry["name"], "--jobs", "1", "--shrink-budget", "0"] for entry in entries if "tests" in entry]
-    return commands
+    return commands + [["suite", suite, "--jobs", "1", "--shrink-budget", "0"] for suite in ["raft", "pre-vote"]]
 
 
 def find(source, directory):
@@ -114,7 +111,7 @@ def find(source, directory):
         for command in tests():
             status = subprocess.call(["harness", *command, "--system", "./kv.toml"], cwd=directory, stdout=output, stderr=output)
             if status == INVALID:
-                return "the tour" if command[0] == "test" else " ".join(command[:3])
+                return "the tour" if command[0] == "test" else " ".join(command[:2])
             if status == BOOT_FAILED and command[0] == "test":
                 return THE_BOOT
     return None

@@ -51,9 +51,9 @@ pub use list::Page;
 /// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded
 /// history.
 ///
-/// Begin with `harness doctor --system FILE`, which tries the description of your store. Then `harness suite
-/// raft` tests it in Raft's hard cases, and `harness nightly` searches for further bugs. `harness list docs`
-/// shows the manual.
+/// Begin with `harness test`, which tests a built-in store. `harness init` writes a description for your own.
+/// Then `harness doctor` tries it, `harness suite raft` tests Raft's hard cases, and `harness nightly`
+/// searches for further bugs. `harness list docs` shows the manual.
 #[derive(Parser)]
 #[command(name = "harness", version, max_term_width = 100, after_help = EXIT_STATUS)]
 struct Cli {
@@ -66,36 +66,52 @@ const EXIT_STATUS: &str = "Exit status: 0 valid, 1 invalid, 2 unknown, 254 usage
 #[derive(Subcommand)]
 enum Command {
     /// Run a cluster, inject faults, and check the recorded history
+    #[command(after_help = "Example: harness test --bug stale-read --faults partition:leader")]
     Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
+    #[command(after_help = "Example: harness compare --a pre-vote=off --b pre-vote=on --scenario follower-returns")]
     Compare(Box<compare::CompareArgs>),
     /// Test the rules of Raft (`raft`) or of PreVote (`pre-vote`), or run a folder of tests or a suite file
+    #[command(after_help = "Example: harness suite raft --system ./mykv.toml")]
     Suite(Box<suite::SuiteArgs>),
     /// Test a system with new seeds, and fail until a commit accepts or closes each failure
+    #[command(after_help = "Example: harness nightly --budget 4h --allow-programs")]
     Nightly(Box<suite::NightlyArgs>),
     /// Mark a failure as known, so that nights pass although it occurs
+    #[command(after_help = "Example: harness accept lost-write-3fa2c1 'issue 1234'")]
     Accept(settle::AcceptArgs),
     /// Mark a failure as fixed, and write a regression scenario that every night replays
+    #[command(after_help = "Example: harness close lost-write-3fa2c1 'fixed in 4f2a9c1'")]
     Close(settle::SettleArgs),
     /// Test whether a failure recurs, or repeat any recorded run
+    #[command(after_help = "Example: harness replay history.jsonl")]
     Replay(Box<replay::ReplayArgs>),
     /// Find the smallest scenario that still fails, and the faults that it needs
+    #[command(after_help = "Example: harness shrink history.jsonl")]
     Shrink(shrink::ShrinkArgs),
     /// Describe what happened in a run, and the evidence of its violations
+    #[command(after_help = "Example: harness explain history.jsonl")]
     Explain(explain::ExplainArgs),
     /// Check recorded runs or history files again; starts no nodes
+    #[command(after_help = "Example: harness check history.edn")]
     Check(check::Args),
     /// Write the reports of runs, merge the shards of a series, or save a failed run
+    #[command(after_help = "Example: harness report history.jsonl")]
     Report(report::ReportArgs),
     /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
+    #[command(after_help = "Example: harness up --nodes 3")]
     Up(Box<up::UpArgs>),
     /// Write a commented description of your system, and a suite for it
+    #[command(after_help = "Example: harness init --system ./mykv.toml")]
     Init(suite::Init),
     /// List faults, checkers, systems, versions, workloads, scenarios, suites and more, or print the manual
+    #[command(after_help = "Example: harness list faults")]
     List(list::ListArgs),
     /// Check what this machine or a description supports, or download systems
+    #[command(after_help = "Example: harness doctor --system ./mykv.toml")]
     Doctor(doctor::DoctorArgs),
     /// Delete old runs
+    #[command(after_help = "Example: harness clean --keep 10")]
     Clean(clean::CleanArgs),
     /// Print the completions for a shell
     #[command(hide = true)]
@@ -339,5 +355,16 @@ mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn each_command_has_an_example_that_it_accepts() {
+        for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
+            let example = command.get_after_help().expect(command.get_name()).to_string();
+            let line = example.strip_prefix("Example: ").expect(&example);
+            let (words, quoted) = line.split_once(" '").map_or((line, None), |(words, rest)| (words, Some(rest)));
+            let parsed = Cli::command().try_get_matches_from(words.split(' ').chain(quoted)).expect(line);
+            assert_eq!(parsed.subcommand_name(), Some(command.get_name()));
+        }
     }
 }

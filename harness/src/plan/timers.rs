@@ -136,7 +136,7 @@ impl fmt::Display for TimerRemark {
                 "a leader that is cut off answers reads until its followers can time out, which excuses no stale read",
             ),
             Self::Unmeasured => f.write_str(
-                "the calibration run could not measure the timers, so the description counts; check its `election_ms`",
+                "the calibration run could not measure the timers, so those of the description are used; check its `election_ms`",
             ),
         }
     }

@@ -330,7 +330,7 @@ fn calibration(calibrated: Calibrated) -> Result<()> {
 /// Shows what the calibration has measured, and where that differs from the description.
 fn timers(plan: &Plan) -> Result<()> {
     let Some(measured) = plan.measured() else {
-        return line("timers", "not measured, so the description counts");
+        return line("timers", "not measured, so those of the description are used");
     };
     line("timers", &measured.to_string())?;
     plan.timer_remarks().iter().try_for_each(|remark| line("", &remark.to_string()))
