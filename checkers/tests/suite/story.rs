@@ -46,6 +46,7 @@
 //! fault replace inject installed n2   (by n4, n5, …; `replace-open` was not seen to end)
 //! script 0                            (a script begins, whose first injection has this number)
 //! read-back n1                        (a step has read every key from this node)
+//! joint                               (a step has seen a joint configuration)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! unexpected-exit n1 crash signal 6 (SIGABRT)   (or: unexpected-exit n1 machine …)
 //! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a CPU)
@@ -405,6 +406,11 @@ impl<'a> StoryLine<'a> {
             "read-back" => {
                 let mut step = Step::new(StepKind::Until, "until read-back".to_owned());
                 step.effect.read_back = Some((self.node(), true));
+                Event::Script { time, began: time, event: ScriptEvent::Step(Box::new(step)) }
+            }
+            "joint" => {
+                let mut step = Step::new(StepKind::Until, "until joint".to_owned());
+                step.effect.saw_joint = true;
                 Event::Script { time, began: time, event: ScriptEvent::Step(Box::new(step)) }
             }
             "spin" => {

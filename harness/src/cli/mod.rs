@@ -69,7 +69,9 @@ enum Command {
     #[command(after_help = "Example: harness test --bug stale-read --faults partition:leader")]
     Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
-    #[command(after_help = "Example: harness compare --a pre-vote=off --b pre-vote=on --scenario follower-returns")]
+    #[command(
+        after_help = "Example: harness compare --a pre-vote=off --b pre-vote=on --scenario follower-returns"
+    )]
     Compare(Box<compare::CompareArgs>),
     /// Test the rules of Raft (`raft`) or of PreVote (`pre-vote`), or run a folder of tests or a suite file
     #[command(after_help = "Example: harness suite raft --system ./mykv.toml")]
@@ -360,9 +362,10 @@ mod tests {
     #[test]
     fn each_command_has_an_example_that_it_accepts() {
         for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
-            let example = command.get_after_help().expect(command.get_name()).to_string();
+            let example = command.get_after_help().expect("each command has an example").to_string();
             let line = example.strip_prefix("Example: ").expect(&example);
-            let (words, quoted) = line.split_once(" '").map_or((line, None), |(words, rest)| (words, Some(rest)));
+            let (words, quoted) =
+                line.split_once(" '").map_or((line, None), |(words, rest)| (words, Some(rest)));
             let parsed = Cli::command().try_get_matches_from(words.split(' ').chain(quoted)).expect(line);
             assert_eq!(parsed.subcommand_name(), Some(command.get_name()));
         }

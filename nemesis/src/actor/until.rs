@@ -60,7 +60,11 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 Ok(has_ended && self.faults.has_last_taken_effect())
             }
             Condition::Healed => self.await_heals(limit_ms, only),
-            Condition::Joint => self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(!faults.is_joint())),
+            Condition::Joint => {
+                effect.saw_joint =
+                    self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(!faults.is_joint()))?;
+                Ok(effect.saw_joint)
+            }
             Condition::Served if self.execution.failover.is_some() => self.await_write(),
             Condition::Served => self.wait_for(limit_ms, &|_| Awaited::write_after(before.now)),
             Condition::CaughtUp => self.wait_for(limit_ms, &|faults| caught_up(faults, before.clone())),

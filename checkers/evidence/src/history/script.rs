@@ -188,6 +188,9 @@ pub struct StepEffect {
     /// For `until rejoined`: each member has been part of a bare majority that has committed a write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needed_all: bool,
+    /// For `until joint`: a node has reported a joint configuration.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub saw_joint: bool,
 }
 
 /// A sender, a receiver, and a number of bytes between them.

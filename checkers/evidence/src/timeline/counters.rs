@@ -90,7 +90,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "minority_writes",
-        about: "writes that were sent and acknowledged in a part of the network without a majority of the voters; a requested change of members counts as made",
+        about: "writes that were sent and acknowledged in a part of the network without a majority of the voters; during a replacement, those are the new voters, from `until joint` on",
         needs: &[],
         ..counter(Writes(is_minority_write))
     },
@@ -102,9 +102,11 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "minority_leaders",
-        about: "elections won by a node that reached no majority of the voters; a requested change of members counts as made",
+        about: "elections won by a node that reached no majority of the voters; during a replacement, those are the new voters, from `until joint` on",
         ..counter(Events(|state, node, event| {
-            is_leader_change(state, node, event) && state.links.lacks_majority(node)
+            is_leader_change(state, node, event)
+                && state.replacing_since <= state.now
+                && state.links.lacks_majority(node)
         }))
     },
     Counter {
@@ -454,7 +456,7 @@ fn is_quorumless_term(state: &ClusterState, node: NodeId, event: &TraceEvent) ->
 /// The node may have forwarded the write to any node that it reaches.
 fn is_minority_write(state: &ClusterState, node: NodeId, requested_at: Time) -> bool {
     let links = &state.links;
-    state.last_cut.is_some_and(|cut| cut <= requested_at)
+    state.last_cut.is_some_and(|cut| cut.max(state.replacing_since) <= requested_at)
         && links.topology.members().contains(&node)
         && links.running.contains(&node)
         && !links.possible_leaders().any(|leader| links.connected(node, leader))

@@ -147,7 +147,7 @@ impl Timeline {
                     self.count_write(node, requested_at);
                 }
             }
-            TimelineEvent::Request(..) | TimelineEvent::Incident(_) => {}
+            TimelineEvent::Request(..) | TimelineEvent::Incident(_) | TimelineEvent::Joint => {}
         }
         // Counters of conditions see the state after the event. Most events cannot change a condition, and
         // skip their evaluation.

@@ -10,6 +10,7 @@ use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
 use crate::disturbance::start_of_ending;
 use crate::history::{Event, FaultAction, MILLISECOND, RunStage, Time, is_write};
+use crate::script::steps;
 use crate::trace::TraceEvent;
 use crate::{Evidence, Quirk, gaps};
 
@@ -164,6 +165,9 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
         };
         events.push((time, TimelineEvent::Incident(event)));
     }
+
+    let joint = steps(evidence.history.script()).filter(|(_, step)| step.effect.saw_joint);
+    events.extend(joint.map(|(entry, _)| (entry.time, TimelineEvent::Joint)));
 
     for operation in evidence.history.operations() {
         // Only the main workload shows service. The renewal of a lease, for example, needs no commit.

@@ -33,6 +33,8 @@ pub enum TimelineEvent<'a> {
     },
     /// A fault, a heal or a new stage.
     Incident(&'a Event),
+    /// A script sees a joint configuration.
+    Joint,
 }
 
 /// The state of the cluster after the events so far.
@@ -63,6 +65,8 @@ pub struct ClusterState {
     /// The times of the last won election and the last heal.
     pub(super) last_election: Time,
     pub(super) last_heal: Option<Time>,
+    /// From when the last replacement is known to have begun; `Time::MAX` while nothing shows that.
+    pub(super) replacing_since: Time,
     /// When the last partition was proven, if one is in force.
     pub(super) last_cut: Option<Time>,
     /// The latest invocation time of any acknowledged write.
@@ -222,6 +226,10 @@ impl ClusterState {
                 failover.old != node
                     && failover.written.insert(op.written_key().unwrap_or_default().to_owned())
             }
+            TimelineEvent::Joint => {
+                self.replacing_since = self.replacing_since.min(self.now);
+                false
+            }
             TimelineEvent::Incident(event) => {
                 self.follow_incident(event);
                 true
@@ -295,6 +303,10 @@ impl ClusterState {
                 // is not in force.
                 if *action == FaultAction::Inject && receipt.outcome != Outcome::Skipped {
                     self.outage.get_or_insert(0);
+                    if !effect.arrived.is_empty() {
+                        let is_complete = receipt.outcome == Outcome::Installed && !effect.abandoned;
+                        self.replacing_since = if is_complete { event.time() } else { Time::MAX };
+                    }
                     if !effect.cut.is_empty() {
                         self.last_cut = Some(event.time());
                     }
@@ -320,6 +332,9 @@ impl ClusterState {
         // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that
         // are in force.
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();
+        if effects.iter().all(|effect| effect.arrived.is_empty()) {
+            self.replacing_since = 0;
+        }
         self.last_cut.take_if(|_| effects.iter().all(|effect| effect.cut.is_empty()));
         self.links = StablePeriod::under(&self.links.topology, &effects, 0);
         self.allows_service = self.links.allows_service();

@@ -20,7 +20,7 @@ use super::DescriptionFile;
 use super::action_error::{ActionError, QUOTED_CHARS};
 use super::command_spec::{CommandOutput, CommandSpec};
 use super::pattern::{Pattern, Subject};
-use super::values::{Placeholders, absolute, of_node};
+use super::values::{Placeholders, REPLACEMENT_LISTS, absolute, nodes_of, of_node};
 use crate::node::NodeSpec;
 
 /// The name of an action. The manual describes each.
@@ -156,9 +156,18 @@ impl DescriptionFile {
         node: &NodeSpec,
         own: Vec<(String, String)>,
     ) -> Result<CommandOutput, ActionError> {
+        self.perform_with(action, Placeholders::new(self, node), own)
+    }
+
+    fn perform_with(
+        &self,
+        action: Action,
+        values: Placeholders<'_>,
+        own: Vec<(String, String)>,
+    ) -> Result<CommandOutput, ActionError> {
         let mut all = CommandOutput { text: String::new(), saved: own, is_redirected: false };
         for spec in self.specs(action) {
-            let values = Placeholders { file: self, node, own: &all.saved };
+            let values = Placeholders { own: &all.saved, ..values };
             if spec.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
                 let limit_s = match action {
                     Action::Defragment | Action::Backup => 60,
@@ -254,20 +263,18 @@ impl DescriptionFile {
     pub fn replace(&self, asked: &NodeSpec, replacement: &Replacement) -> Result<(), ActionError> {
         let members = self.members(asked)?.members;
         let mut own = Vec::new();
-        for (list, ids, nodes) in [
-            ("leaving", "leaving_ids", &replacement.leaving),
-            ("arriving", "arriving_ids", &replacement.arriving),
-            ("voters", "voter_ids", &replacement.voters),
-        ] {
+        for (list, ids) in REPLACEMENT_LISTS.into_iter().zip(["leaving_ids", "arriving_ids", "voter_ids"]) {
             // A repeated request may name a node that has left meanwhile.
-            let listed: Vec<_> = nodes.iter().filter_map(|node| Some(&*members.get(node)?.1)).collect();
+            let nodes = nodes_of(replacement, list).iter();
+            let listed: Vec<_> = nodes.filter_map(|node| Some(&*members.get(node)?.1)).collect();
             if listed.is_empty() {
                 return Err(ActionError::Output(format!("none of {{{list}}} is a member")));
             }
             own.push((ids.to_owned(), listed.join(",")));
-            own.push((list.to_owned(), Placeholders::new(self, asked).as_members(nodes)));
         }
-        self.perform(Action::Replace, asked, own).map(drop)
+
+        let values = Placeholders { replacement: Some(replacement), ..Placeholders::new(self, asked) };
+        self.perform_with(Action::Replace, values, own).map(drop)
     }
 
     /// Asks the node to take a snapshot or to discard old revisions, and then verifies that it has.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::command_spec::CommandSpec;
 use super::leader::LeaderTable;
 use super::validate::{Checked, require};
-use super::values::NODE_LISTS;
+use super::values::{NODE_LISTS, REPLACEMENT_LISTS};
 use super::{Description, DescriptionFile, NodeTable, ProcessTable};
 
 /// The sandbox has no addresses for more nodes.
@@ -181,7 +181,9 @@ impl Description {
                     NODE_LISTS.join(", ")
                 );
                 require(
-                    NODE_LISTS.contains(&list) || topology.named(list).is_some(),
+                    NODE_LISTS.contains(&list)
+                        || REPLACEMENT_LISTS.contains(&list)
+                        || topology.named(list).is_some(),
                     &format!("values.{name}"),
                     help,
                 )?;

@@ -353,7 +353,7 @@ impl HttpKv {
         to: Option<SocketAddr>,
         is_read: bool,
     ) -> Result<Response, RequestError> {
-        let values = Placeholders { file: self.file, node: &self.node, own };
+        let values = Placeholders { own, ..Placeholders::new(self.file, &self.node) };
         let mut texts = self.store.headers.values().map(String::as_str).chain([&*line.0, body]);
         texts.try_for_each(|text| values.require(text)).map_err(RequestError::unsent)?;
         let request =

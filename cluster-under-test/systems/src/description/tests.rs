@@ -109,6 +109,7 @@ fn errors_name_the_file_and_the_field() {
         &["line 7: steps.2", "`command` or `request`"],
     );
     table("[actions]\nadd = 'POST /{target_id}'", &["line 6: actions.add", "actions.remove"]);
+    table("[actions]\nreplace = 'POST /{voter_ids}'", &["actions.replace", "actions.promote"]);
     table("[actions]\ncompact = 'POST /{target_id}'", &["actions.compact", "unknown placeholder"]);
     table("[actions]\nsnapshot = 'POST /'", &["line 6", "`compact`"]);
     table("[actions]\ncompact = { reqest = 'POST /' }", &["reqest", "`request`"]);

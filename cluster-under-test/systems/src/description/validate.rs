@@ -604,11 +604,6 @@ impl Description {
             "`actions.members` needs the pattern `learner`",
         )?;
         require(
-            !has(Replace) || listing.is_some_and(|spec| spec.leaving.is_some()),
-            "actions.replace",
-            "`actions.members` needs the pattern `leaving`, for a voter that only the old half of a joint configuration has",
-        )?;
-        require(
             !has(Replace) || !self.uses_placeholder("trace"),
             "actions.replace",
             "a trace cannot show a joint configuration; describe the log with [leader] instead",

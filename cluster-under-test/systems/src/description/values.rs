@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use evidence::history::NodeId;
+use nemesis::cluster::Replacement;
 use sandbox::net::current_address;
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +77,18 @@ pub(crate) enum Defined {
 /// too.
 pub(super) const NODE_LISTS: [&str; 4] = ["members", "others", "earlier", "first"];
 
+/// The lists that have nodes only in `actions.replace`.
+pub(super) const REPLACEMENT_LISTS: [&str; 3] = ["leaving", "arriving", "voters"];
+
+/// Returns the nodes of one of those lists.
+pub(super) fn nodes_of<'a>(replacement: &'a Replacement, list: &str) -> &'a BTreeSet<NodeId> {
+    match list {
+        "leaving" => &replacement.leaving,
+        "arriving" => &replacement.arriving,
+        _ => &replacement.voters,
+    }
+}
+
 impl Defined {
     /// The lists that `of` names.
     pub(super) fn lists(&self) -> Vec<&str> {
@@ -115,11 +128,13 @@ pub(crate) struct Placeholders<'a> {
     pub(crate) node: &'a NodeSpec,
     /// The values that only one request or command has, such as `key`.
     pub(crate) own: &'a [(String, String)],
+    /// The change that `actions.replace` asks for.
+    pub(crate) replacement: Option<&'a Replacement>,
 }
 
 impl<'a> Placeholders<'a> {
     pub(crate) fn new(file: &'a DescriptionFile, node: &'a NodeSpec) -> Self {
-        Self { file, node, own: &[] }
+        Self { file, node, own: &[], replacement: None }
     }
 
     /// Replaces every placeholder in the text. One without a value becomes empty.
@@ -159,7 +174,7 @@ impl<'a> Placeholders<'a> {
     }
 
     fn get(&self, name: &str) -> Option<String> {
-        let Self { file, node, own } = *self;
+        let Self { file, node, own, replacement } = *self;
         let description = &file.description;
         let settings = &node.settings;
 
@@ -180,7 +195,9 @@ impl<'a> Placeholders<'a> {
             "node" => node.id.to_string(),
             "address" => current_address(node.address).to_string(),
             "nodes" => node.size().to_string(),
-            _ if NODE_LISTS.contains(&name) => {
+            _ if NODE_LISTS.contains(&name)
+                || (replacement.is_some() && REPLACEMENT_LISTS.contains(&name)) =>
+            {
                 self.list(name, &description.node.member, &description.node.separator)
             }
             "data" => absolute(&node.data_dir),
@@ -227,18 +244,11 @@ impl<'a> Placeholders<'a> {
             "others" => listed.retain(|id| *id != self.node.id),
             "earlier" => listed.retain(|id| *id < self.node.id),
             "first" => listed.truncate(1),
+            _ if REPLACEMENT_LISTS.contains(&list) && topology.named(list).is_none() => {
+                listed = self.replacement.into_iter().flat_map(|it| nodes_of(it, list)).copied().collect();
+            }
             _ => {}
         }
-        self.for_each(&listed.into_iter().collect(), each, separator)
-    }
-
-    /// Lists these nodes in the form of `{members}`.
-    pub(super) fn as_members(&self, nodes: &BTreeSet<NodeId>) -> String {
-        let table = &self.file.description.node;
-        self.for_each(nodes, &table.member, &table.separator)
-    }
-
-    fn for_each(&self, listed: &BTreeSet<NodeId>, each: &str, separator: &str) -> String {
         let mut texts = Vec::new();
         for &(id, address) in &self.node.members {
             if !listed.contains(&id) {

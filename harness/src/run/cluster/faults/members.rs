@@ -35,7 +35,8 @@ pub(crate) struct MemberRequests {
     removals: Arc<Removals>,
     redirects: Arc<Redirects>,
     changes: Arc<MemberChanges>,
-    /// For each node whose last removal was part of a replacement, that replacement.
+    /// For each node that a replacement was asked to remove, that replacement, until one of its nodes is
+    /// changed again.
     replacements: Arc<Mutex<BTreeMap<NodeId, Replacement>>>,
 }
 
@@ -103,14 +104,16 @@ impl Membership for MemberRequests {
         let leader = self.nodes.leader();
         let position = ChangeOrder::new(&self.changes, leader, false);
         let (removals, redirects) = (Arc::clone(&self.removals), Arc::clone(&self.redirects));
+        let replacements = Arc::clone(&self.replacements);
         Answer::from_request(move || {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
             let began = Instant::now();
             let members = api.members(&spec).map(|list| {
-                let members =
+                let mut members =
                     list.members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect();
+                mark_leaving(&mut members, &replacements.lock());
                 if list.is_redirected { redirects.committed(members, leader) } else { members }
             });
 
@@ -187,7 +190,6 @@ impl Membership for MemberRequests {
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
         // Note this before the request is sent, because the node may end before the response arrives.
         self.removals.note_removal(node);
-        self.replacements.lock().remove(&node);
         self.change(Action::Remove, "remove", node, overtakes)
     }
 
@@ -254,6 +256,9 @@ impl MemberRequests {
         let Some(leader) = self.nodes.leader() else {
             return Answer::known(Err(refused(NO_LEADER.to_owned())));
         };
+        if change != Action::Transfer {
+            self.replacements.lock().retain(|leaving, it| *leaving != node && !it.arriving.contains(&node));
+        }
         let api = self.api();
         let leader_spec = self.specs.for_node(leader).clone();
         let spec = self.specs.for_node(node).clone();
@@ -264,5 +269,15 @@ impl MemberRequests {
             }
             api.change(change, &leader_spec, &spec).map_err(|error| refused(error.to_string()))
         })
+    }
+}
+
+/// A list that has both the newcomers and those that they replace as voters shows a joint configuration, even
+/// if it does not say so.
+fn mark_leaving(members: &mut BTreeMap<NodeId, Suffrage>, replacements: &BTreeMap<NodeId, Replacement>) {
+    for (&node, replacement) in replacements {
+        if replacement.arriving.iter().chain([&node]).all(|it| members.get(it) == Some(&Suffrage::Voter)) {
+            members.insert(node, Suffrage::Leaving);
+        }
     }
 }
