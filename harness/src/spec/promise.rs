@@ -39,7 +39,7 @@ impl Promise {
             Self::Snapshots => "snapshots lose nothing",
             Self::Elections => "elections happen when needed, and only then",
             Self::Members => "members change safely",
-            Self::JointConsensus => "a replacement of voters needs the old and the new majority",
+            Self::JointConsensus => "voters are replaced safely, by joint consensus",
             Self::InFlight => "an interrupted request takes effect once or never",
             Self::NoDisruption => "PreVote keeps a returning node from deposing the leader",
             Self::NoStandstill => "PreVote prevents no needed election",
