@@ -113,13 +113,14 @@ impl Planner {
     }
 
     /// The size of a calibration run: three nodes, unless the description requires another number. A smaller
-    /// cluster has a trial of its own.
+    /// cluster of Raft has a trial of its own. Any other system may be meant to run only at the planned size.
     fn trial_nodes(&self) -> u16 {
         let Plan { nodes, program, .. } = &*self.base;
         let system = self.base.system();
         let is_possible =
             |&size: &u16| system.check(size, program.as_ref(), &system.default_settings).is_ok();
-        (3..=3.max(*nodes)).find(is_possible).unwrap_or(*nodes)
+        let largest = if system.shown.contains(Observable::Role) { 3.max(*nodes) } else { *nodes };
+        (3..=largest).find(is_possible).unwrap_or(*nodes)
     }
 
     /// Returns the plan that measures the timers with the options of a trial; `None` if the logs show no Raft
