@@ -131,7 +131,7 @@ impl Node {
         self.persist(&ready)?;
         self.send(ready.take_persisted_messages());
 
-        self.apply(ready.take_committed_entries())?;
+        let committed = ready.take_committed_entries();
         for state in ready.take_read_states() {
             self.pending.confirm_read(&state);
         }
@@ -142,6 +142,10 @@ impl Node {
             self.raft.mut_store().append_commit(commit)?;
         }
         self.send(light.take_messages());
+
+        // Entries are applied only now, because `advance_append` panics in a leader that has applied its own
+        // removal.
+        self.apply(committed)?;
         self.apply(light.take_committed_entries())?;
         self.raft.advance_apply_to(self.store.applied);
 
