@@ -154,6 +154,9 @@ pub trait Membership {
     /// readable while the change is open.
     fn replace(&mut self, replacement: &Replacement) -> Answer<()>;
 
+    /// Whether [`members`](Self::members) is known to list the leaving voters of a joint configuration.
+    fn shows_joint(&self) -> bool;
+
     /// Repeats the last request that has asked for the removal of this node, which may be a replacement.
     fn repeat_removal(&mut self, node: NodeId) -> Answer<()> {
         self.remove(node, false)

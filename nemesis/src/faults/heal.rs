@@ -92,6 +92,9 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
     let deadline = cx.cluster.now() + APPLIED_WITHIN;
     for &node in removed {
         healed = healed.and(make_voter(&mut cx, node, deadline, is_voter_everywhere));
+        if cx.proof.is_missing() && cx.cluster.now() >= deadline {
+            break;
+        }
     }
     healed.map(|()| cx.proof.receipt(Outcome::Installed))
 }

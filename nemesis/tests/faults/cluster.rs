@@ -57,6 +57,8 @@ pub(crate) enum Flaw {
     RemovalNotCommitted,
     /// Removed nodes are partitioned and continue to report that all nodes are members.
     RemovedNodesUnaware,
+    /// The lists of members never show a joint configuration.
+    JointHidden,
     /// The first leader never answers a request to remove a member. Another node becomes leader a little
     /// later.
     LeaderDoesNotRespond,
@@ -498,6 +500,10 @@ impl Membership for TestCluster {
         self.members.extend(replacement.arriving.iter().map(|&node| (node, Suffrage::Voter)));
         self.members.retain(|node, _| !replacement.leaving.contains(node));
         Answer::known(Ok(()))
+    }
+
+    fn shows_joint(&self) -> bool {
+        self.flaw != Flaw::JointHidden
     }
 
     fn transfer(&mut self, to: NodeId) -> Answer<()> {

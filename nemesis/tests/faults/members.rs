@@ -114,6 +114,16 @@ fn a_replacement_takes_the_learners_first_and_its_heal_makes_all_nodes_voters() 
 }
 
 #[test]
+fn a_replacement_stays_open_if_the_lists_cannot_show_its_end() {
+    for (flaw, is_open) in [(Flaw::None, false), (Flaw::JointHidden, true)] {
+        let mut cluster = TestCluster::new(5).with(flaw);
+        let (receipt, active) = injected(&mut cluster, "replace-members", &[2]);
+        assert_outcome(&receipt, Outcome::Installed, "n1 n3 n4 n5");
+        assert_eq!(active.effect().abandoned, is_open);
+    }
+}
+
+#[test]
 fn a_heal_repeats_the_request_of_a_change_that_has_stayed_joint() {
     let mut cluster = TestCluster::new(3);
     cluster.members.insert(NodeId(2), Suffrage::Leaving);

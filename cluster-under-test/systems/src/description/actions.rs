@@ -235,6 +235,11 @@ impl DescriptionFile {
         Ok(MemberList { members, is_redirected })
     }
 
+    /// Whether `actions.members` has the pattern `leaving`.
+    pub fn marks_leaving_members(&self) -> bool {
+        self.specs(Action::Members).last().is_some_and(|spec| spec.leaving.is_some())
+    }
+
     /// Whether a removed node returns as a new member, with an empty disk.
     pub fn rejoins_empty(&self) -> bool {
         self.description.node.rejoins_empty

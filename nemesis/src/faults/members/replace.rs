@@ -6,7 +6,7 @@ use evidence::history::NodeId;
 use evidence::history::Source::MemberList;
 use evidence::text::wording::Wording;
 
-use super::changes::{APPLIED_WITHIN, Ask, POLL, add_learner, dismiss, remove};
+use super::changes::{APPLIED_WITHIN, Ask, POLL, add_learner, dismiss, membership, remove};
 use super::survey::{MemberSurvey, Members, is_joint};
 use crate::Rng;
 use crate::cluster::{Replacement, Suffrage};
@@ -73,8 +73,11 @@ fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
         |survey, _| survey.majority(is_final),
         None,
         |membership, _| membership.replace(&replacement),
-    )
-    .map(drop)
+    )?;
+
+    // A store that lists only the new voters looks finished while it still needs the old majority.
+    cx.active.abandoned |= !membership(cx.cluster)?.shows_joint();
+    Ok(())
 }
 
 fn members_in_force(cx: &mut FaultContext<'_>) -> FaultResult<Option<Members>> {

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
@@ -38,6 +39,8 @@ pub(crate) struct MemberRequests {
     /// For each node that a replacement was asked to remove, that replacement, until one of its nodes is
     /// changed again.
     replacements: Arc<Mutex<BTreeMap<NodeId, Replacement>>>,
+    /// Whether any list of the members has shown a joint configuration.
+    has_shown_joint: Arc<AtomicBool>,
 }
 
 /// Determines the order in which changes and reads of the membership are sent.
@@ -105,6 +108,7 @@ impl Membership for MemberRequests {
         let position = ChangeOrder::new(&self.changes, leader, false);
         let (removals, redirects) = (Arc::clone(&self.removals), Arc::clone(&self.redirects));
         let replacements = Arc::clone(&self.replacements);
+        let has_shown_joint = Arc::clone(&self.has_shown_joint);
         Answer::from_request(move || {
             position.wait();
             let refused =
@@ -114,6 +118,9 @@ impl Membership for MemberRequests {
                 let mut members =
                     list.members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect();
                 mark_leaving(&mut members, &replacements.lock());
+                if members.values().any(|suffrage| *suffrage == Suffrage::Leaving) {
+                    has_shown_joint.store(true, Ordering::Relaxed);
+                }
                 if list.is_redirected { redirects.committed(members, leader) } else { members }
             });
 
@@ -211,6 +218,10 @@ impl Membership for MemberRequests {
         })
     }
 
+    fn shows_joint(&self) -> bool {
+        self.api().marks_leaving_members() || self.has_shown_joint.load(Ordering::Relaxed)
+    }
+
     fn repeat_removal(&mut self, node: NodeId) -> Answer<()> {
         let replacement = self.replacements.lock().get(&node).cloned();
         match replacement {
@@ -243,6 +254,7 @@ impl MemberRequests {
             redirects: Arc::new(redirects),
             changes: Arc::default(),
             replacements: Arc::default(),
+            has_shown_joint: Arc::default(),
         }
     }
 
