@@ -54,10 +54,16 @@ impl Disturbance {
         (self.shown && !self.effect.abandoned).then_some(self.injected)
     }
 
+    /// Returns whether the heal had not begun before this time.
+    pub(crate) fn is_before_heal(&self, time: Time) -> bool {
+        self.healing.is_none_or(|(began, _)| time <= began)
+    }
+
     /// Returns whether the nodes that the fault removes were certainly no voters from `from` to `until`.
     pub(crate) fn has_removed(&self, from: Time, until: Time) -> bool {
-        let mut ends = self.healing.map(|(began, _)| began).into_iter().chain(self.overtaken);
-        self.removed_at().is_some_and(|at| at <= from) && ends.all(|end| until <= end)
+        self.removed_at().is_some_and(|at| at <= from)
+            && self.is_before_heal(until)
+            && self.overtaken.is_none_or(|at| until <= at)
     }
 
     /// Returns the time from the proof of the injection to the start of the heal, in which the fault has

@@ -40,12 +40,17 @@ pub fn possible_voters<'a>(
         }
 
         // Nodes leave and return one by one, except in a replacement. Before that, its newcomers may have had
-        // to become learners.
-        let is_replacing = !arrived.is_empty() && fault.healing.is_none_or(|(began, _)| until <= began);
-        for &node in arrived.iter().chain(removed.iter().filter(|_| !is_replacing)) {
+        // to become learners, and its heal makes each node a voter again.
+        let is_replacement = !arrived.is_empty();
+        let is_healing = !fault.is_before_heal(until);
+        let mut single: Vec<_> = arrived.iter().collect();
+        if !is_replacement || is_healing {
+            single.extend(removed);
+        }
+        for &node in single {
             let node = BTreeSet::from([node]);
             possible.extend(possible.iter().map(|voters| voters - &node).collect::<Vec<_>>());
-            if !is_replacing && !arrived.is_empty() {
+            if is_replacement && is_healing {
                 possible.extend(possible.iter().map(|voters| voters | &node).collect::<Vec<_>>());
             }
             if possible.len() > SETS_MAX {
@@ -210,9 +215,8 @@ impl StablePeriod {
                 self.add(effect, impact);
                 self.removed.retain(|node| !effect.arrived.contains(node));
                 // Until a replacement is certain, those that leave count towards the old majority.
-                let is_open = fault.removed_at().is_none_or(|at| self.from < at)
-                    && fault.healing.is_none_or(|(began, _)| self.until <= began);
-                if effect.arrived.is_empty() || !is_open {
+                let is_certain = fault.removed_at().is_some_and(|at| at <= self.from);
+                if effect.arrived.is_empty() || is_certain || !fault.is_before_heal(self.until) {
                     self.removed.extend(&effect.removed);
                 }
             }
