@@ -48,15 +48,15 @@ pub(super) struct CompareArgs {
 
 impl CompareArgs {
     pub(super) fn suite(&self) -> Suite {
+        let counters = SHOWN.map(str::to_owned).into_iter().chain(self.counters.clone()).collect();
         let entry = Entry {
             run: self.spec.clone(),
             vary: vec![self.a.clone(), self.b.clone()],
             runs: Some(PAIRS_MAX),
             prefers_stepping: true,
             kind: Kind::Comparison(Comparison {
-                expectation: Expectation::valid(),
+                expectation: Expectation { counters, ..Expectation::valid() },
                 tested: DECISIVE.map(|(name, _)| name.to_owned()).into(),
-                shown: SHOWN.map(str::to_owned).into_iter().chain(self.counters.clone()).collect(),
             }),
             ..Entry::default()
         };

@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! suite                 a TOML file, a folder of tests, or the options of one command
-//! └─ entry              options of `harness test`, and a kind: test, expectation, measurement or comparison
+//! └─ entry              options of `harness test`, and a kind: test, expectation or comparison
 //!    └─ case            the entry with one variation, such as `pre-vote=off`; a control must be valid
 //!       └─ run          one cluster that executes the plan of one seed; an entry's cases get the same seeds
 //! ```

@@ -1,9 +1,14 @@
-//! Runs that must be valid, or of which one must show a known violation. Measurements and comparisons build
-//! on these answers, because their runs must meet an expectation too.
+//! Runs that must be valid, or of which one must show a known violation, with the medians of any counters.
+//! Comparisons build on these answers, because their runs must meet an expectation too.
 
-use super::{CaseOutcome, Conduct, EntryRuns, Need, NextRun, Priority, Progress, Questions};
+use super::medians::{TIMELINE_COUNTER, sample, typical_seed};
+use super::{
+    CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Pairing, Priority,
+    Progress, Questions,
+};
 use crate::plan::Plan;
 use crate::series::journal::Shard;
+use crate::series::journal::tally::Tally;
 use crate::series::suite::{Entry, Expectation};
 use crate::spec::left_out::Omitted;
 
@@ -11,7 +16,9 @@ impl Questions for Expectation {
     fn conduct(&self, entry: &Entry) -> Conduct {
         // If the first run of a self-test misses its bug, the others take turns with the search.
         let priority = if entry.is_self_test() { Priority::OneRunFirst } else { Priority::Ordinary };
-        Conduct { priority, ..Conduct::default() }
+        let is_measured = self.has_medians();
+        let pairing = if is_measured { Pairing::WithinSystem } else { Pairing::None };
+        Conduct { priority, pairing, is_measured, keeps_runs: is_measured, ..Conduct::default() }
     }
 
     fn adjust(&self, plan: &mut Plan) {
@@ -25,6 +32,11 @@ impl Questions for Expectation {
     }
 
     fn need(&self, runs: &EntryRuns<'_>, side: usize, _: &Progress<'_>) -> Need {
+        // The medians need all runs, even after an expected violation.
+        if self.has_medians() {
+            return Need::default();
+        }
+
         let sides = runs.cases.iter().zip(runs.tallies);
         let mut expecting = sides.filter(|(case, _)| case.expect.is_violation_expected()).peekable();
         let next_run = if runs.tallies[side].hits > 0 {
@@ -37,8 +49,29 @@ impl Questions for Expectation {
         Need { next_run, ..Need::default() }
     }
 
+    fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
+        if self.has_medians() {
+            tally.samples.insert(judged.plan.seed, sample(judged));
+        }
+    }
+
     fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
         outcome(runs, side, is_unfinished, has_enough_results(runs, side))
+    }
+
+    fn report(&self, runs: &EntryRuns<'_>) -> EntryReport {
+        if !self.has_medians() {
+            return EntryReport::default();
+        }
+
+        let case = |own| CaseReport { typical: typical_seed(own), ..CaseReport::default() };
+        EntryReport {
+            cases: runs.tallies.chunks(1).map(case).collect(),
+            columns: self.counters.clone(),
+            leads_with_cases: true,
+            has_timelines: self.counters.iter().any(|name| name == TIMELINE_COUNTER),
+            ..EntryReport::default()
+        }
     }
 }
 

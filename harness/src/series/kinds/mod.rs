@@ -11,7 +11,7 @@
 
 mod comparison;
 mod expectation;
-mod measurement;
+mod medians;
 mod outcome;
 mod skip;
 mod test;
@@ -32,7 +32,7 @@ use crate::series::journal::test_result::TestResults;
 use crate::series::suite::{Case, Entry, Kind};
 use crate::spec::RunSpec;
 pub(crate) use comparison::{CounterRow, DECISIVE, PairCounts};
-pub(crate) use measurement::{MEDIANS, interval};
+pub(crate) use medians::{MEDIANS, interval};
 pub(crate) use outcome::CaseOutcome;
 pub(crate) use skip::Skip;
 pub(crate) use test::{Part, PromiseResult, PromiseState, RuleResult, judge_parts, promises};
@@ -42,7 +42,6 @@ impl Kind {
         match self {
             Self::Test(test) => &**test,
             Self::Expectation(expectation) => expectation,
-            Self::Measurement(measurement) => measurement,
             Self::Comparison(comparison) => comparison,
         }
     }

@@ -5,7 +5,7 @@ use serde_json::{Map, Value as Json, json};
 use systems::error::{Error, Result, UPGRADING};
 
 use super::expect::Expect;
-use super::kind::{Comparison, Expectation, Kind, Measurement, Test, require};
+use super::kind::{Comparison, Expectation, Kind, Test, require};
 use crate::spec::syntax::merge;
 use crate::spec::{RunKind, RunSpec};
 
@@ -61,13 +61,11 @@ struct EntryTable {
 impl From<EntryTable> for Entry {
     fn from(table: EntryTable) -> Self {
         let EntryTable { expect, unrelated, search, faults_only, counters, compare, .. } = table;
-        let expectation = Expectation { expect, unrelated, search, faults_only };
-        let kind = if !compare.is_empty() {
-            Kind::Comparison(Comparison { expectation, tested: compare, shown: counters })
-        } else if !counters.is_empty() {
-            Kind::Measurement(Measurement { expectation, counters })
-        } else {
+        let expectation = Expectation { expect, unrelated, search, faults_only, counters };
+        let kind = if compare.is_empty() {
             Kind::Expectation(expectation)
+        } else {
+            Kind::Comparison(Comparison { expectation, tested: compare })
         };
 
         let EntryTable { name, about, run, vary, controls, runs, seed, weight, .. } = table;

@@ -21,8 +21,6 @@ pub(crate) enum Kind {
     Test(Box<Test>),
     /// Are the runs valid, or does one show a known bug?
     Expectation(Expectation),
-    /// What are the medians of some counters?
-    Measurement(Measurement),
     /// Do two cases differ in some counters?
     Comparison(Comparison),
 }
@@ -60,12 +58,8 @@ pub(crate) struct Expectation {
     pub search: bool,
     /// Whether to use only the faults of the scenario and drop its expectations, which assume Raft.
     pub faults_only: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Measurement {
-    #[serde(flatten)]
-    pub expectation: Expectation,
+    /// The counters whose medians the report shows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub counters: Vec<String>,
 }
 
@@ -76,9 +70,6 @@ pub(crate) struct Comparison {
     /// The counters in which the two cases are tested for a significant difference.
     #[serde(rename = "compare")]
     pub tested: Vec<String>,
-    /// Further counters that the report shows.
-    #[serde(rename = "counters")]
-    pub shown: Vec<String>,
 }
 
 impl Test {
@@ -99,6 +90,10 @@ impl Expectation {
     pub(crate) fn valid() -> Self {
         Self { expect: Some(Expect::default()), ..Self::default() }
     }
+
+    pub(crate) fn has_medians(&self) -> bool {
+        !self.counters.is_empty()
+    }
 }
 
 impl Kind {
@@ -106,18 +101,16 @@ impl Kind {
     pub(super) fn expectation(&self) -> Option<&Expectation> {
         match self {
             Self::Test(_) => None,
-            Self::Expectation(expectation)
-            | Self::Measurement(Measurement { expectation, .. })
-            | Self::Comparison(Comparison { expectation, .. }) => Some(expectation),
+            Self::Expectation(expectation) | Self::Comparison(Comparison { expectation, .. }) => {
+                Some(expectation)
+            }
         }
     }
 
     pub(super) fn expect_valid_runs(&mut self) {
         match self {
             Self::Test(_) => {}
-            Self::Expectation(expectation)
-            | Self::Measurement(Measurement { expectation, .. })
-            | Self::Comparison(Comparison { expectation, .. }) => {
+            Self::Expectation(expectation) | Self::Comparison(Comparison { expectation, .. }) => {
                 expectation.expect = Some(Expect::default());
             }
         }
@@ -127,12 +120,9 @@ impl Kind {
     pub(super) fn searching_and_may_miss(&self) -> (Searching, bool) {
         match self {
             Self::Test(_) | Self::Comparison(_) => (Searching::Never, true),
-            Self::Expectation(Expectation { search: true, .. })
-            | Self::Measurement(Measurement { expectation: Expectation { search: true, .. }, .. }) => {
-                (Searching::Always, false)
-            }
+            Self::Expectation(expectation) if expectation.search => (Searching::Always, false),
+            Self::Expectation(expectation) if expectation.has_medians() => (Searching::Never, false),
             Self::Expectation(_) => (Searching::ByDefault, false),
-            Self::Measurement(_) => (Searching::Never, false),
         }
     }
 
@@ -149,10 +139,9 @@ impl Kind {
                 let statements: BTreeSet<_> = test.rules.iter().map(|rule| &rule.statement).collect();
                 require(statements.len() == test.rules.len(), "each `rule` of a test needs its own words")?;
             }
-            Self::Expectation(_) => {}
-            Self::Measurement(Measurement { counters, .. }) => check_counters(counters)?,
-            Self::Comparison(Comparison { expectation, tested, shown }) => {
-                check_counters(shown).and(check_counters(tested))?;
+            Self::Expectation(expectation) => check_counters(&expectation.counters)?,
+            Self::Comparison(Comparison { expectation, tested }) => {
+                check_counters(&expectation.counters).and(check_counters(tested))?;
                 require(cases == 2, "compare needs exactly two cases")?;
                 require(
                     !expectation.search,

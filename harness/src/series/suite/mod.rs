@@ -24,7 +24,7 @@ use crate::spec::RunSpec;
 use crate::spec::test_file::{self, Wanted, is_selected};
 pub(crate) use entry::{Case, Entry, cases};
 pub(crate) use expect::Expect;
-pub(crate) use kind::{Comparison, Expectation, Kind, Measurement, Test};
+pub(crate) use kind::{Comparison, Expectation, Kind, Test};
 pub(crate) use situation::Situation;
 
 /// The name and the text of the default night, which `harness init` copies.

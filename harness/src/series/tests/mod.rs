@@ -81,11 +81,7 @@ fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
         0 => Kind::Expectation(Expectation { search: true, ..expectation }),
         1 if usual.verdict() == Verdict::Invalid => {
             entry.vary = vec!["pre-vote=off".to_owned(), "pre-vote=on".to_owned()];
-            Kind::Comparison(Comparison {
-                expectation,
-                tested: vec!["term_rise".to_owned()],
-                shown: Vec::new(),
-            })
+            Kind::Comparison(Comparison { expectation, tested: vec!["term_rise".to_owned()] })
         }
         _ => Kind::Expectation(expectation),
     };

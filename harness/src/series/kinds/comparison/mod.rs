@@ -6,7 +6,7 @@ mod words;
 use checkers::explain::narrative::{self, Topic};
 use evidence::text::count;
 
-use super::measurement::{TIMELINE_COUNTER, sample, typical_seed};
+use super::medians::{TIMELINE_COUNTER, sample, typical_seed};
 use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Pairing, Progress,
     Questions, Skip, expectation, skip,
@@ -21,8 +21,7 @@ pub(crate) use words::DECISIVE;
 
 impl Questions for Comparison {
     fn conduct(&self, entry: &Entry) -> Conduct {
-        let keeps_runs = !self.shown.is_empty();
-        Conduct { pairing: Pairing::Strict, is_measured: true, keeps_runs, ..self.expectation.conduct(entry) }
+        Conduct { pairing: Pairing::Strict, is_measured: true, ..self.expectation.conduct(entry) }
     }
 
     fn can_run(&self, cases: &[Case], side: usize, is_for_any_system: bool) -> Result<RunSpec, Skip> {
@@ -41,11 +40,7 @@ impl Questions for Comparison {
     }
 
     fn need(&self, runs: &EntryRuns<'_>, side: usize, progress: &Progress<'_>) -> Need {
-        // An expected violation ends the runs only if no medians are shown.
-        let mut need = Need::default();
-        if self.shown.is_empty() {
-            need = self.expectation.need(runs, side, progress);
-        }
+        let mut need = self.expectation.need(runs, side, progress);
 
         // The sequential test may use only the seeds below the lowest one that still runs. How long a run
         // takes depends on its result, so the pairs that happen to end first are a biased sample.
@@ -88,8 +83,8 @@ impl Questions for Comparison {
         let case = |_| CaseReport { pairs: self.pair_counts(runs), typical, ..CaseReport::default() };
         let mut report = EntryReport {
             cases: runs.cases.iter().map(case).collect(),
-            leads_with_cases: !self.shown.is_empty(),
-            has_timelines: self.shown.iter().any(|name| name == TIMELINE_COUNTER),
+            leads_with_cases: self.expectation.has_medians(),
+            has_timelines: self.expectation.counters.iter().any(|name| name == TIMELINE_COUNTER),
             hides_gaps: true,
             ..EntryReport::default()
         };

@@ -83,8 +83,8 @@ pub(super) fn differs(Comparison { tested, .. }: &Comparison, tallies: &[Tally],
 }
 
 /// One row per counter.
-pub(super) fn rows(Comparison { tested, shown, .. }: &Comparison, tallies: &[Tally]) -> Vec<CounterRow> {
-    let untested = shown.iter().filter(|counter| !tested.contains(counter));
+pub(super) fn rows(Comparison { expectation, tested }: &Comparison, tallies: &[Tally]) -> Vec<CounterRow> {
+    let untested = expectation.counters.iter().filter(|counter| !tested.contains(counter));
     let row = |counter: &String| {
         let pairs = pairs(tallies, counter, u64::MAX);
         let (a, b): (Vec<_>, Vec<_>) = pairs.iter().copied().unzip();

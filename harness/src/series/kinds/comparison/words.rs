@@ -5,7 +5,7 @@ use evidence::text::{count, listed};
 use super::pairs::CounterRow;
 use crate::report::series::Table;
 use crate::series::journal::tally::Sample;
-use crate::series::kinds::measurement::{MEDIANS, interval, number};
+use crate::series::kinds::medians::{MEDIANS, interval, number};
 
 /// The counters that `harness compare` tests, each with its phrase in the answer. The tested counters share
 /// the error probability of 5 %, so each later one would make a comparison need more pairs.

@@ -1,55 +1,16 @@
-//! Runs whose counters are reported as medians.
+//! The medians of counters over the runs of a case.
 
 use checkers::{UnknownReason, Verdict};
 
-use super::{
-    CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, Pairing, Progress, Questions,
-};
-use crate::plan::Plan;
+use super::JudgedRun;
 use crate::report::statistics::Estimate;
 use crate::series::journal::encode::digest;
 use crate::series::journal::tally::{Sample, Tally};
-use crate::series::suite::{Entry, Measurement};
 
 /// The page has the timeline of the cases that measure this counter. Its median makes a run typical.
 pub(super) const TIMELINE_COUNTER: &str = "leaderless_ms";
 /// The note below a table of medians.
 pub(crate) const MEDIANS: &str = "Counters are medians, with their 95 % confidence interval, or their range in fewer than 6 runs; see `harness list counters`.";
-
-impl Questions for Measurement {
-    fn conduct(&self, entry: &Entry) -> Conduct {
-        let basic = self.expectation.conduct(entry);
-        Conduct { pairing: Pairing::WithinSystem, is_measured: true, keeps_runs: true, ..basic }
-    }
-
-    fn adjust(&self, plan: &mut Plan) {
-        self.expectation.adjust(plan);
-    }
-
-    /// The medians need all runs, even after an expected violation.
-    fn need(&self, _: &EntryRuns<'_>, _: usize, _: &Progress<'_>) -> Need {
-        Need::default()
-    }
-
-    fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
-        tally.samples.insert(judged.plan.seed, sample(judged));
-    }
-
-    fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
-        self.expectation.outcome(runs, side, is_unfinished)
-    }
-
-    fn report(&self, runs: &EntryRuns<'_>) -> EntryReport {
-        let case = |own| CaseReport { typical: typical_seed(own), ..CaseReport::default() };
-        EntryReport {
-            cases: runs.tallies.chunks(1).map(case).collect(),
-            columns: self.counters.clone(),
-            leads_with_cases: true,
-            has_timelines: self.counters.iter().any(|name| name == TIMELINE_COUNTER),
-            ..EntryReport::default()
-        }
-    }
-}
 
 /// What one run contributes to the medians.
 pub(super) fn sample(JudgedRun { plan, found, counters, .. }: &JudgedRun<'_>) -> Sample {
