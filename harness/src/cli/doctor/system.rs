@@ -36,7 +36,7 @@ const OPERATIONS: [(&str, OpKind); 5] = [
     ("leases", OpKind::Renew),
 ];
 /// Where the published failures of a library are. A user will meet them, and should not blame their own code.
-const KNOWN_FAILURES: [(&str, &str); 3] = [
+const KNOWN_FAILURES: [(&str, &str); 4] = [
     (
         "hashicorp-raft",
         "`harness list docs finds.md` shows the known failures of this library; `harness list docs accepted-hashicorp-raft.toml` has acceptances for a night",
@@ -46,6 +46,7 @@ const KNOWN_FAILURES: [(&str, &str); 3] = [
         "`harness list docs finds.md` shows the known failures of etcd; `harness list docs accepted-etcd.toml` has acceptances for a night",
     ),
     ("openraft", "`harness list docs finds.md` shows the known failures of this library"),
+    ("raft-rs", "`harness list docs finds.md` shows the known failures of this library"),
 ];
 const EXAMPLE_CHARS: usize = 72;
 /// The limit of the quoted lines that have a term but no role.
