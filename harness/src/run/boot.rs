@@ -457,9 +457,13 @@ impl<'a> Marker<'a> {
         match own.invoke(&Op::Read { key: key() }).await {
             Completion::Ok(Reply::Read { value: Some(1..) }) => Ok(()),
             Completion::Ok(Reply::ReadList { values }) if !values.is_empty() => Ok(()),
-            Completion::Ok(_) => {
-                Err(format!("it lacks a key that was written through {writer}, so it may not have joined"))
-            }
+            Completion::Ok(_) if writer == self.node => Err(format!(
+                "it has acknowledged a write of {}, but a read finds nothing; check the client's requests and patterns",
+                key()
+            )),
+            Completion::Ok(_) => Err(format!(
+                "it lacks a key that was written through {writer}, so it may not have joined, or the client's read is wrong"
+            )),
             Completion::Fail { reason } | Completion::Info { reason } => Err(format!(
                 "its client's last error: read of {}: {}",
                 key(),

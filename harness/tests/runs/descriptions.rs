@@ -121,6 +121,14 @@ fn doctor_names_what_a_description_lacks() {
 }
 
 #[apply(case)]
+fn doctor_notices_pre_votes_that_the_description_denies() {
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.toml", "pre_vote = true", "pre_vote = false");
+    checkout.edit("kv.toml", "[leader]\n", "[leader]\npre_candidate = 'pre-candidate'\n");
+    assert_contains(&checkout.run(2, "doctor --system kv.toml"), &["`settings.pre_vote` is false"]);
+}
+
+#[apply(case)]
 fn doctor_lists_all_missing_fields_in_one_run() {
     let text = with_ordinary("correct").run(0, "doctor --system kv.toml");
     let missing = text.split_once("  missing ").expect(&text).1;

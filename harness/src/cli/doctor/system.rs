@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use checkers::{CHECKERS, Checker, Verdict};
 use evidence::Observable;
 use evidence::history::OpKind;
+use evidence::history::trace::{Role, TraceEvent};
 use evidence::text::count;
 use evidence::text::log_lines::printable;
 use nemesis::faults::FAULTS;
@@ -111,10 +112,26 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
             line("problem", &format!("{}: {}", finding.checker, finding.summary))?;
         }
     }
+    let mut verdict = examination.verdict();
+    if denies_its_pre_votes(system, &ran)? {
+        line("problem", "`settings.pre_vote` is false, but the log shows a pre-candidate")?;
+        if verdict == Verdict::Valid {
+            verdict = Verdict::Unknown;
+        }
+    }
     line("run", &short_path(ran.run.path()))?;
     let missing_library = if lacks_library { recognized } else { None };
     let promises = Promises::of(name, &measured.calibration, &locations.results)?;
-    conclusion(examination.verdict(), name, &ran, &missing_fields(&measured, missing_library), &promises)
+    conclusion(verdict, name, &ran, &missing_fields(&measured, missing_library), &promises)
+}
+
+/// The tests that need PreVote off could never be staged on such a system.
+fn denies_its_pre_votes(system: &System, ran: &RunResult) -> Result<bool> {
+    let (evidence, _) = read_evidence(&ran.run)?;
+    let is_pre_candidate =
+        |event: &TraceEvent| matches!(event, TraceEvent::Role { role: Role::PreCandidate, .. });
+    Ok(system.default_settings.pre_vote == Some(false)
+        && evidence.events().any(|(_, event)| is_pre_candidate(event)))
 }
 
 /// Prints the verdict, and what to do next. If the description works, the `missing` fields and the `promises`
