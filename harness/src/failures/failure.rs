@@ -1,6 +1,6 @@
 //! A failure: the occurrences that a report lists under one name.
 
-use super::occurrence::Occurrence;
+use super::occurrence::{Occurrence, RunPurpose};
 use super::saved::State;
 
 /// Violations that have the same state, and fit one signature.
@@ -21,6 +21,17 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn occurrences(&self) -> impl Iterator<Item = &Occurrence> {
         self.new.iter().chain(&self.earlier)
+    }
+
+    /// The occurrences that say in which cases it shows. A calibration only borrows the options of a case, so
+    /// it counts only if nothing else has the failure.
+    pub(crate) fn occurrences_in_cases(&self) -> impl Iterator<Item = &Occurrence> {
+        let is_only_in_calibration = self.is_only_in_calibration();
+        self.occurrences().filter(move |it| is_only_in_calibration || it.source != RunPurpose::Calibration)
+    }
+
+    pub(crate) fn is_only_in_calibration(&self) -> bool {
+        self.occurrences().all(|occurrence| occurrence.source == RunPurpose::Calibration)
     }
 
     /// Its occurrences without those that another one [makes redundant](Occurrence::makes_redundant).

@@ -352,3 +352,15 @@ fn the_same_damage_recurs_under_another_name() {
     assert!(!are_alike("stale-read", "lost-write"));
     assert!(!are_alike("node-panicked: a", "node-panicked: b"));
 }
+
+#[test]
+fn a_calibration_stands_for_its_case_only_if_no_other_run_has_the_failure() {
+    let ordinary = occurrence(TONIGHT, &["lost-write"], &[]);
+    let calibration =
+        Occurrence { case: "b".to_owned(), source: RunPurpose::Calibration, ..ordinary.clone() };
+    for (new, case) in [(vec![calibration.clone(), ordinary.clone()], "a"), (vec![calibration], "b")] {
+        let example = ordinary.clone();
+        let failure = Failure { name: String::new(), state: State::Open, example, earlier: Vec::new(), new };
+        assert_eq!(failure.occurrences_in_cases().map(|it| &it.case).collect::<Vec<_>>(), [case]);
+    }
+}

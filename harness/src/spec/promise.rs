@@ -1,5 +1,6 @@
 //! The promises of a Raft store, in the words of its users. Each built-in test belongs to one.
 
+use checkers::finding::ViolationKind;
 use serde::{Deserialize, Serialize};
 
 /// A promise. Files and acceptances have its short name, such as `one-leader`.
@@ -44,6 +45,18 @@ impl Promise {
             Self::NoDisruption => "PreVote keeps a returning node from deposing the leader",
             Self::NoStandstill => "PreVote prevents no needed election",
             Self::StepDown => "a leader lasts as long as its majority",
+        }
+    }
+
+    /// Whether such a violation breaks it in any situation. Most promises name a situation, such as a crash,
+    /// so only their own tests can break them.
+    pub(crate) fn rules_out(self, kind: ViolationKind) -> bool {
+        match kind {
+            ViolationKind::TwoLeadersInOneTerm => self == Self::OneLeader,
+            ViolationKind::StaleRead => self == Self::FreshReads,
+            ViolationKind::DifferentStatesAfterTheSameIndex
+            | ViolationKind::DifferentEntriesAppliedAtTheSameIndex => self == Self::SameLogs,
+            _ => false,
         }
     }
 

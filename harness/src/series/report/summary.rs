@@ -167,6 +167,7 @@ impl SeriesSummary {
         }
         summary.add_searches(journals.grids);
         summary.assign_failures();
+        summary.break_violated_promises();
         summary.decide();
         Ok(summary)
     }
@@ -227,12 +228,28 @@ impl SeriesSummary {
         let unclosed = self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed);
         for (position, failure) in unclosed {
             // JUnit lists failures by case. One whose cases have been renamed or removed goes to the first.
-            let has =
-                |case: &CaseResult| failure.occurrences().any(|occurrence| occurrence.case == case.name);
+            let has = |case: &CaseResult| {
+                failure.occurrences_in_cases().any(|occurrence| occurrence.case == case.name)
+            };
             let is_orphan = !self.cases.iter().any(has);
             for (nth, case) in self.cases.iter_mut().enumerate() {
                 if has(case) || (is_orphan && nth == 0) {
                     case.failures.push(position);
+                }
+            }
+        }
+    }
+
+    /// A promise has not held if any run of its system has violated it, whatever its own tests have shown.
+    fn break_violated_promises(&mut self) {
+        for case in &self.cases {
+            let occurrences =
+                case.failures.iter().flat_map(|&position| self.failures[position].occurrences());
+            let own = occurrences.filter(|occurrence| occurrence.case == case.name);
+            for violation in own.flat_map(|occurrence| &occurrence.violations) {
+                let Ok(kind) = violation.symptom.kind.parse() else { continue };
+                for promise in &mut self.promises {
+                    promise.note_violation(&case.case, kind);
                 }
             }
         }

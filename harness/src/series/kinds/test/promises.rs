@@ -5,6 +5,7 @@
 //! one of those. Only a feature that the store lacks takes a test out of that. No control may have run in
 //! vain, because then the faults miss a part of the state, whatever the other controls have shown.
 
+use checkers::finding::ViolationKind;
 use serde::Serialize;
 
 use super::RuleResult;
@@ -17,7 +18,7 @@ use crate::spec::promise::Promise;
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum PromiseState {
     Held,
-    /// One of its tests has failed.
+    /// One of its tests has failed, or another run has violated it.
     Broken,
     NotTested,
     /// The store lacks a feature for each of its tests.
@@ -91,6 +92,20 @@ impl PromiseResult {
         let rows: Vec<_> = self.tests.iter().map(|(_, row)| row).collect();
         self.control = rows.iter().filter_map(|row| row.control).max();
         (self.state, self.obstacle) = decide(&rows);
+    }
+
+    /// Takes account of a violation in any run of this case.
+    pub(crate) fn note_violation(&mut self, case: &Case, kind: ViolationKind) {
+        let is_violated = self.promise.is_some_and(|promise| promise.rules_out(kind));
+        if is_violated && self.state == PromiseState::Held && self.system == case.system() {
+            self.state = PromiseState::Broken;
+        }
+    }
+
+    /// Whether it is broken although none of its own tests has failed.
+    pub(crate) fn is_broken_elsewhere(&self) -> bool {
+        self.state == PromiseState::Broken
+            && self.tests.iter().all(|(_, row)| row.result.state != TestState::Failed)
     }
 
     /// The test that shows best why the promise was not tested, or does not apply, with the name of its case.

@@ -96,5 +96,6 @@ fn without_reason(promise: &PromiseResult) -> String {
         text.extend(promise.control.map(|outcome| format!(" · control {outcome}")));
         text.extend(promise.is_without_syncs().then_some(" · without syncs"));
     }
+    text.extend(promise.is_broken_elsewhere().then_some(" · violated in another run"));
     text
 }

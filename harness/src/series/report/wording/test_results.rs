@@ -32,10 +32,15 @@ impl SeriesSummary {
 
     /// Names a failure by the tests in which it occurred, and by the other entries of a night.
     pub(super) fn title_in_tests(&self, failure: &Failure) -> String {
+        let mut title = failure.example.headline("");
+        if failure.is_only_in_calibration() {
+            return title + " · in the calibration";
+        }
+
         let mut in_scenario = Vec::new();
         let mut in_ending = Vec::new();
         for case in &self.cases {
-            let own = failure.occurrences().filter(|occurrence| occurrence.case == case.name);
+            let own = failure.occurrences_in_cases().filter(|occurrence| occurrence.case == case.name);
             match own.map(|occurrence| occurrence.lead().is_in_ending).min() {
                 Some(true) if !case.report.tests.is_empty() => in_ending.push(case),
                 Some(_) => in_scenario.push(case),
@@ -43,7 +48,6 @@ impl SeriesSummary {
             }
         }
 
-        let mut title = failure.example.headline("");
         if !in_scenario.is_empty() {
             title += &format!(" · in {}", test_names(&in_scenario).join(", "));
         }
