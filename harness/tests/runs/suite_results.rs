@@ -45,7 +45,10 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     // The page opens with the promises, and has no notation of the terminal.
     let (top, promises) = pages[0].split_once("id=\"promises\"").expect("a list of promises");
     let promises = promises.split_once("</section>").expect("its end").0;
-    assert_contains(promises, &["held", "half", "broken", "durable-vote", "two leaders in one term"]);
+    assert_contains(
+        promises,
+        &["violated in another run", "half", "broken", "durable-vote", "two leaders in one term"],
+    );
     assert!(!top.contains(about) && !promises.contains('`') && !pages[0].contains("--verbose"), "{promises}");
 }
 
