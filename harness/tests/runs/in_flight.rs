@@ -23,6 +23,26 @@ fn a_wait_for_a_write_goes_on_while_a_majority_may_exist() {
 }
 
 #[apply(case)]
+fn a_node_that_returns_empty_stays_down_until_the_heal_of_its_kill() {
+    require(Needs::Steps);
+    let checkout = with_bundled("black-box");
+    checkout.edit("mine.toml", "[node]\n", "[node]\nrejoins_empty = true\n");
+    checkout.write_steps(
+        3,
+        "kill n3; remove-member:stay=learner n3; until injected; wait 2s; heal 1; until healed",
+    );
+    // The verdict does not matter, because raft-kv cannot return with an empty disk.
+    checkout.output("test --system mine.toml --scenario ./steps.toml --mode stepped --rate 5 --seed 1 --keep-files --recovery-limit 2s");
+
+    let lives = checkout.read("results/latest/nodes/n3/lives.jsonl");
+    let time =
+        |line| serde_json::from_str::<serde_json::Value>(line).expect(line)["at"].as_u64().expect(line);
+    let times: Vec<u64> = lives.lines().map(time).collect();
+    let [_, killed, started, ..] = times[..] else { panic!("{lives}") };
+    assert!(started - killed >= 2_000_000_000, "{lives}");
+}
+
+#[apply(case)]
 fn a_node_returns_under_a_new_replica_id() {
     require(Needs::Steps);
     let checkout = with_bundled("black-box");

@@ -155,6 +155,12 @@ impl Membership for MemberRequests {
         if !is_due {
             return Ok(());
         }
+
+        // The history says that a fault halts the node until its heal, so the new member is halted too.
+        let is_paused = self.nodes.is_paused(node);
+        let has_ended_by_itself = self.removals.has_exited(node) || self.exits.awaits_restart(node);
+        let is_kept_down = self.nodes.pid(node).is_none() && !has_ended_by_itself;
+
         // The old process of the node may still run, or may have been restarted.
         match self.nodes.kill(node) {
             Ok(_) | Err(ClusterError::Down(_)) => (),
@@ -165,7 +171,12 @@ impl Membership for MemberRequests {
             self.specs.for_node(node).note_return();
             self.next_starts.set_members(node, members);
         }
-        self.nodes.start(node)?;
+        if !is_kept_down {
+            self.nodes.start(node)?;
+        }
+        if is_paused {
+            self.nodes.pause(node)?;
+        }
         self.removals.note_rejoin(node);
         Ok(())
     }

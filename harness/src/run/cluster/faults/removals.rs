@@ -55,6 +55,10 @@ impl Removals {
         self.0.lock().contains_key(&node)
     }
 
+    pub(crate) fn has_exited(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_some_and(|removed| removed.has_exited)
+    }
+
     /// Whether the node was removed and added again, but has not been started as a new member yet.
     pub(crate) fn is_added(&self, node: NodeId) -> bool {
         self.0.lock().get(&node).is_some_and(|removed| removed.is_added)

@@ -247,6 +247,10 @@ impl Nodes {
         }
     }
 
+    pub(crate) fn is_paused(&self, node: NodeId) -> bool {
+        self.pid(node).is_some_and(|main| self.table.paused.lock().contains(&main))
+    }
+
     /// The leader of the highest known term, if it is up.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let (leader, _) = self.observer.leader()?;
