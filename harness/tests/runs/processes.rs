@@ -83,3 +83,17 @@ fn a_stop_sends_sigterm_to_all_processes() {
     assert_contains(&checkout.events_of("stop")[0].to_string(), &["ms after SIGTERM"]);
     assert!(checkout.events("unexpected-exit").is_empty());
 }
+
+#[apply(case)]
+fn a_pause_outlasts_a_restart_and_also_ends_while_its_node_is_down() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    // If n1 stayed paused after the heals, the run would be invalid.
+    checkout.write_steps(
+        3,
+        "pause n1; restart n1; until answer by n1 within 6; kill n1; heal 1; until healed; heal",
+    );
+    let text =
+        checkout.run(2, "test --system black-box --scenario ./steps.toml --mode stepped --rate 5 --seed 1");
+    assert_contains(&text, &["`until answer by n1 within 6`", "timed out"]);
+}

@@ -17,6 +17,7 @@ use sandbox::time::stepper::{ThreadCommand, ThreadReport};
 use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
 use crate::Rng;
+use crate::cluster::ClusterError;
 use crate::cluster::{ActiveFault, Cluster, Paused};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
@@ -96,7 +97,11 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
 fn resume_held(cx: &mut FaultContext<'_>, node: NodeId, paused: Paused) -> FaultResult {
     let Some((identity, stat)) = running(cx.cluster, node)? else {
         cx.proof.note(Processes.saw("down; nothing to resume").on(node));
-        return Ok(());
+        // Otherwise its next start would be paused.
+        return match cx.cluster.processes().resume(node) {
+            Ok(()) | Err(ClusterError::Down(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        };
     };
     if identity == paused.identity {
         // The process state `T` does not show for how long the node has been stopped. But the CPU time shows

@@ -156,8 +156,7 @@ impl Membership for MemberRequests {
             return Ok(());
         }
 
-        // The history says that a fault halts the node until its heal, so the new member is halted too.
-        let is_paused = self.nodes.is_paused(node);
+        // The checkers count a killed node as down until the heal, which then starts the new member.
         let has_ended_by_itself = self.removals.has_exited(node) || self.exits.awaits_restart(node);
         let is_kept_down = self.nodes.pid(node).is_none() && !has_ended_by_itself;
 
@@ -173,9 +172,6 @@ impl Membership for MemberRequests {
         }
         if !is_kept_down {
             self.nodes.start(node)?;
-        }
-        if is_paused {
-            self.nodes.pause(node)?;
         }
         self.removals.note_rejoin(node);
         Ok(())

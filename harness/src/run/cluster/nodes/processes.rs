@@ -48,8 +48,8 @@ pub struct Nodes {
 struct ProcessTable {
     /// The nodes that are up.
     up: Mutex<BTreeMap<NodeId, RunningNode>>,
-    /// The main processes of the nodes that are paused.
-    paused: Arc<Mutex<BTreeSet<Pid>>>,
+    /// The nodes that are paused, even if they are down at the moment.
+    paused: Arc<Mutex<BTreeSet<NodeId>>>,
     processor_time_of_killed: Mutex<Duration>,
 }
 
@@ -81,7 +81,7 @@ impl Processes for Nodes {
         // The closure does not lock the table, because that lock is held for a long time while a node starts
         // or ends.
         Ok(Box::new(move || {
-            if paused.lock().contains(&own) {
+            if paused.lock().contains(&node) {
                 return Ok(Vec::new());
             }
             let others = all.list()?.into_iter().map(|process| process.pid).filter(|&pid| pid != own);
@@ -141,6 +141,12 @@ impl Processes for Nodes {
         self.exits.note_start(node);
         let (machine, pid) = self.launcher.start(node).map_err(os)?;
         machines.insert(node, machine);
+        drop(machines);
+
+        // The checkers count a node as paused until the heal, so a restart must not end its pause.
+        if self.table.paused.lock().contains(&node) {
+            self.signal(node, Signal::SIGSTOP, "pause")?;
+        }
         Ok(pid)
     }
 
@@ -161,15 +167,13 @@ impl Processes for Nodes {
     }
 
     fn pause(&mut self, node: NodeId) -> Result<(), ClusterError> {
-        let main = self.pid(node);
-        self.table.paused.lock().extend(main);
+        self.pid(node).ok_or(ClusterError::Down(node))?;
+        self.table.paused.lock().insert(node);
         self.signal(node, Signal::SIGSTOP, "pause")
     }
 
     fn resume(&mut self, node: NodeId) -> Result<(), ClusterError> {
-        if let Some(main) = self.pid(node) {
-            self.table.paused.lock().remove(&main);
-        }
+        self.table.paused.lock().remove(&node);
         self.signal(node, Signal::SIGCONT, "resume")
     }
 
@@ -245,10 +249,6 @@ impl Nodes {
             self.observer.down(node);
             tracing::info!(%node, "killed at the end of the run");
         }
-    }
-
-    pub(crate) fn is_paused(&self, node: NodeId) -> bool {
-        self.pid(node).is_some_and(|main| self.table.paused.lock().contains(&main))
     }
 
     /// The leader of the highest known term, if it is up.
