@@ -96,7 +96,7 @@ pub(super) fn start(
     run: RunDir,
     until: Until,
     recorder: Arc<Recorder>,
-    has_waiting_injection: Arc<AtomicBool>,
+    has_waiting_task: Arc<AtomicBool>,
 ) -> Result<Periodic> {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| until.needs(checker));
@@ -108,9 +108,9 @@ pub(super) fn start(
         if is_last || now < due || recorder.is_abandoned() {
             return;
         }
-        // A fault that has no record yet may explain what looks like a violation. After a removal, for
-        // example, a leader needs fewer votes.
-        if has_waiting_injection.load(Ordering::SeqCst) {
+        // An injection or a heal that has no record yet may explain what looks like a violation. Both can
+        // change the voters, for example.
+        if has_waiting_task.load(Ordering::SeqCst) {
             return;
         }
 

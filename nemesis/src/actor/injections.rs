@@ -431,9 +431,13 @@ impl<'a, I: Injector> Injections<'a, I> {
 
     fn keep(&mut self, open: OpenFault<'a, I>, stage: Stage<I>) {
         self.open.insert(open.number, (open, stage));
+        self.note_waiting_tasks();
+    }
 
-        let is_waiting = self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_)));
-        self.injector.note_waiting_injection(is_waiting);
+    fn note_waiting_tasks(&mut self) {
+        let is_waiting =
+            self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Healing(_)));
+        self.injector.note_waiting_task(is_waiting);
     }
 
     /// The period of a periodic fault counts from the end of its last action, so that there is a pause even
@@ -535,6 +539,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             }
             TaskState::Ended(ended) => {
                 let error = self.records.add(open.record(FaultAction::Heal), open.began, ended.0, None);
+                self.note_waiting_tasks();
                 fatal("heal", open.injection.fault, error)
             }
         }

@@ -43,8 +43,8 @@ pub trait Injector: Sized {
     /// Examines the nodes after they have recovered from a script:
     /// [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
     fn between_scripts(&mut self) {}
-    /// See [`Cluster::note_waiting_injection`](crate::cluster::Cluster::note_waiting_injection).
-    fn note_waiting_injection(&mut self, _is_waiting: bool) {}
+    /// See [`Cluster::note_waiting_task`](crate::cluster::Cluster::note_waiting_task).
+    fn note_waiting_task(&mut self, _is_waiting: bool) {}
     /// See [`Cluster::send_write`](crate::cluster::Cluster::send_write).
     fn send_write(&mut self) {}
     /// See [`Cluster::write_to_leader`](crate::cluster::Cluster::write_to_leader).

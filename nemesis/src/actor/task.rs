@@ -157,8 +157,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().between_scripts();
     }
 
-    fn note_waiting_injection(&mut self, is_waiting: bool) {
-        self.cluster().note_waiting_injection(is_waiting);
+    fn note_waiting_task(&mut self, is_waiting: bool) {
+        self.cluster().note_waiting_task(is_waiting);
     }
 
     fn write_to_leader(&mut self) {

@@ -69,7 +69,8 @@ pub trait Processes {
     /// Sends SIGSTOP to all processes of the node. The signal may miss a process that the node starts at the
     /// same time, but a second call stops this process.
     fn pause(&mut self, node: NodeId) -> Result<(), ClusterError>;
-    /// Sends SIGCONT to all processes of the node.
+    /// Sends SIGCONT to all processes of the node. Until this call, even if the node is down at that time,
+    /// each new process of a paused node is stopped too.
     fn resume(&mut self, node: NodeId) -> Result<(), ClusterError>;
     /// Sends SIGKILL, SIGSTOP or SIGCONT to one named process of a node and to its children, and returns
     /// their pids. After SIGKILL, the rest of the node keeps running, and SIGCONT starts the process again.
@@ -347,9 +348,9 @@ pub trait Cluster {
     /// Examines the nodes when they have recovered from one script, before the next one can repair its
     /// damage.
     fn between_scripts(&mut self) {}
-    /// Tells the cluster whether an injection is waiting. It may have changed the cluster already, but gets
-    /// its record only when it ends.
-    fn note_waiting_injection(&mut self, _is_waiting: bool) {}
+    /// Tells the cluster whether an injection or a heal is waiting. It may have changed the cluster already,
+    /// but gets its record only when it ends.
+    fn note_waiting_task(&mut self, _is_waiting: bool) {}
     /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
     fn send_write(&mut self) {}
     /// Makes a client send a write to the leader now, because a script waits for one. Does not wait for it.

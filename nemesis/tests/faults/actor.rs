@@ -303,6 +303,15 @@ fn other_steps_begin_and_end_at_their_time_while_a_removal_is_pending() {
 }
 
 #[test]
+fn the_cluster_knows_while_an_injection_or_a_heal_lacks_its_record() {
+    let mut cluster = TestCluster::new(5);
+    cluster.catches_up_after = 40;
+    run(&mut cluster, "remove-member n3; wait 1s; heal 1; wait 5s", NEVER);
+    cluster.waiting_tasks.dedup();
+    assert_eq!(cluster.waiting_tasks, [true, false, true, false]);
+}
+
+#[test]
 fn a_slow_heal_delays_no_other_step() {
     let mut cluster = TestCluster::new(5);
     cluster.catches_up_after = 40;

@@ -148,6 +148,8 @@ pub(crate) struct TestCluster {
     pub(crate) only_reads: bool,
     /// Nodes whose data was deleted.
     pub(crate) wiped: Vec<NodeId>,
+    /// Each report on whether an injection or a heal is waiting.
+    pub(crate) waiting_tasks: Vec<bool>,
     /// The nodes that start with the path of the other version in their environment.
     pub(crate) upgraded: BTreeSet<NodeId>,
     size: u16,
@@ -185,6 +187,7 @@ impl TestCluster {
             paused_clients: BTreeSet::new(),
             only_reads: false,
             wiped: Vec::new(),
+            waiting_tasks: Vec::new(),
             upgraded: BTreeSet::new(),
             size,
             program,
@@ -283,6 +286,10 @@ impl Cluster for TestCluster {
             self.leader.set((polls == 0).then_some(leader));
         }
         self.leader.get()
+    }
+
+    fn note_waiting_task(&mut self, is_waiting: bool) {
+        self.waiting_tasks.push(is_waiting);
     }
 
     fn processes(&mut self) -> &mut dyn Processes {
@@ -393,6 +400,7 @@ impl Processes for TestCluster {
     }
 
     fn resume(&mut self, node: NodeId) -> Result<(), ClusterError> {
+        self.pid(node).ok_or(ClusterError::Down(node))?;
         if self.flaw != Flaw::ResumeIgnored {
             self.signal(node, Signal::SIGCONT);
         }
