@@ -41,6 +41,25 @@ fn a_stated_timeout_that_is_far_off_does_not_prevent_the_measurement(stated_ms: 
 }
 
 #[apply(case)]
+fn timers_are_measured_although_no_log_shows_that_a_pre_candidate_follows_again() {
+    require_exactness();
+    let checkout = with_subclass(
+        "def __init__(self, *arguments): super().__init__(*arguments[:3], 300)
+def become(self, role):
+    if role == 'follower' and getattr(self, 'asked_in', None) == self.term: self.role = role
+    else: super().become(role)
+    if role == 'pre-candidate': self.asked_in = self.term
+def on_pre_vote(self, *arguments):
+    if monotonic() - self.leader_heard_at > 3 * self.timeout: super().on_pre_vote(*arguments)
+def has_quorum(self): return True",
+    );
+    checkout.edit("kv.toml", "[leader]", "[leader]\npre_candidate = 'became pre-candidate'");
+    checkout.edit("kv.toml", "check_quorum = true", "check_quorum = false");
+    let text = checkout.run(0, &format!("suite raft leader-cut-off {OPTIONS}"));
+    assert_contains(&text, &["1 test passed", "not the 1000 ms of `election_ms`"]);
+}
+
+#[apply(case)]
 fn the_limits_of_the_boot_and_the_recovery_grow_with_the_timeout() {
     require(Needs::Steps);
     let checkout = Checkout::new();

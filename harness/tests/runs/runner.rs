@@ -46,7 +46,7 @@ fn each_test_is_in_exactly_one_part_of_one_tier() {
 #[apply(case)]
 fn a_mistyped_tier_or_part_is_an_error() {
     assert_contains(&run_command(1, tests().env("HARNESS_TESTS_TIER", "gates")), &["no tier `gates`"]);
-    assert_contains(&run_command(1, tests().env("HARNESS_TESTS_PART", "647")), &["must be 1 to"]);
+    assert_contains(&run_command(1, tests().env("HARNESS_TESTS_PART", "0")), &["must be 1 to"]);
 }
 
 #[apply(case)]

@@ -325,10 +325,13 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         self.members.clone().into_iter().map(|node| self.steps().state(node).term).max().unwrap_or(0)
     }
 
-    /// The leader, if all other members follow.
+    /// The leader, if all other members follow. A pre-candidate counts as a follower, because some logs do not
+    /// show that it has returned to the leader of its term.
     fn only_leader(&mut self) -> Option<NodeId> {
         let mut leaders = self.members.clone();
-        leaders.retain(|&node| self.steps().state(node).role != Some(Role::Follower));
+        leaders.retain(|&node| {
+            !matches!(self.steps().state(node).role, Some(Role::Follower | Role::PreCandidate))
+        });
         let &[leader] = &leaders[..] else { return None };
         self.steps().state(leader).leads().then_some(leader)
     }

@@ -25,6 +25,7 @@ use systems::shell::quoted;
 use super::summary::{CaseResult, SeriesSummary};
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
 use crate::os::SUDO;
+use crate::plan::TimerRemark;
 use crate::report::series::{Labelled, SeriesReport, TestCase};
 use crate::results::run_dir::start_of_day;
 use crate::series::journal::Shard;
@@ -32,6 +33,7 @@ use crate::series::journal::covered::Dimension;
 use crate::series::journal::tally::RunGroup;
 use crate::series::kinds::CaseOutcome;
 use crate::series::night::books::Overlooked;
+use crate::spec::RunSpec;
 
 /// More systems than this are only counted.
 const SYSTEMS_NAMED: usize = 3;
@@ -203,13 +205,29 @@ impl SeriesSummary {
         ))
     }
 
-    fn notices(&self) -> Vec<Labelled> {
-        // Two calibration runs of one system differ slightly in their numbers.
-        let mut remarks: Vec<_> = self.cases.iter().flat_map(|case| &case.tally.timer_remarks).collect();
-        remarks.sort();
-        remarks.dedup_by_key(|remark| std::mem::discriminant(*remark));
+    /// What the calibration has measured. Each notice names its system if the series tests several.
+    fn timer_notices(&self) -> Vec<Labelled> {
+        let mut systems = BTreeMap::<String, BTreeSet<_>>::new();
+        for result in &self.cases {
+            systems
+                .entry(system_name(&result.case.system()))
+                .or_default()
+                .extend(&result.tally.timer_remarks);
+        }
 
-        let mut notices: Vec<_> = remarks.iter().map(|remark| ("measured", remark.to_string())).collect();
+        let mut notices = Vec::new();
+        for (system, remarks) in &systems {
+            let prefix = if systems.len() > 1 { format!("on {system}, ") } else { String::new() };
+            // Two calibration runs of one system differ slightly in their numbers.
+            let mut remarks = Vec::<&TimerRemark>::from_iter(remarks.iter().copied());
+            remarks.dedup_by_key(|remark| std::mem::discriminant(*remark));
+            notices.extend(remarks.iter().map(|remark| ("measured", format!("{prefix}{remark}"))));
+        }
+        notices
+    }
+
+    fn notices(&self) -> Vec<Labelled> {
+        let mut notices = self.timer_notices();
         notices.extend(self.test_notices());
         for case in &self.cases {
             if let Some((seed, text)) = case.tally.excused.first_key_value() {
@@ -413,4 +431,10 @@ impl CaseResult {
         }
         lines
     }
+}
+
+/// Names the system that these options select, and its program if they replace that.
+fn system_name(system: &RunSpec) -> String {
+    let names: Vec<_> = system.cluster.system.iter().chain(&system.cluster.binary).cloned().collect();
+    names.join(" as ")
 }

@@ -2,6 +2,7 @@
 
 use evidence::text::count;
 
+use super::system_name;
 use super::test_results::{by_state, table_of};
 use crate::failures::SeriesVerdict;
 use crate::report::series::{Labelled, PromiseItem};
@@ -71,9 +72,7 @@ impl SeriesSummary {
         if self.promises.iter().all(|other| other.system == promise.system) {
             return promise.statement.clone();
         }
-        let cluster = &promise.system.cluster;
-        let names: Vec<_> = cluster.system.iter().chain(&cluster.binary).cloned().collect();
-        format!("{}, on {}", promise.statement, names.join(" as "))
+        format!("{}, on {}", promise.statement, system_name(&promise.system))
     }
 }
 
