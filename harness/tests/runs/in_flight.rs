@@ -78,3 +78,19 @@ fn an_election_by_the_remaining_voters_ends_no_run_while_the_removal_is_unconfir
     checkout.write_test("removal", fields, steps);
     assert_contains(&checkout.run(0, "suite ./mine --system black-box --jobs 1"), &["1 test passed"]);
 }
+
+#[apply(case)]
+fn a_wait_for_a_doubtful_majority_does_not_outlast_the_heal_of_a_removal() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    // The leader needs the killed node, both to commit the removal and to undo it.
+    checkout.write_steps(
+        3,
+        "held = hold all; deliver all; elect n1; deliver all; write 1 at n1; deliver all; heal held; \
+        down = kill n2; removal = remove-member:ask=blindly n3; wait 0.1; heal removal; \
+        optional until served within 2; heal down; until healed; until served",
+    );
+    // With these timers, the limit of an outage is longer than that of the heal.
+    let timers = "--election-timeout 5s --heartbeat 1s";
+    checkout.run(0, &format!("test --system black-box --scenario ./steps.toml {timers} --rate 1 --seed 1"));
+}

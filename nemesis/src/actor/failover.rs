@@ -73,9 +73,16 @@ impl<I: Injector> Nemesis<'_, I> {
     }
 
     /// Executes `until served`, and returns whether a new write has succeeded.
-    pub(super) fn await_write(&mut self) -> Result<bool, ScheduleAbort> {
+    ///
+    /// If the majority depends on an open change of members, the checker judges no outage, so the wait ends
+    /// after `limit_ms`. A longer one could outlast the heal of that change, which needs a majority too.
+    pub(super) fn await_write(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
+        let end = self.time_source.now() + Duration::from_millis(limit_ms);
+        let is_worthwhile = |this: &mut Self| {
+            this.has_majority() || (this.time_source.now() < end && this.may_have_majority())
+        };
         let now = self.faults.injector.counts().now;
-        Ok(self.await_majority_write(now, Self::may_have_majority)? == Some(true))
+        Ok(self.await_majority_write(now, is_worthwhile)? == Some(true))
     }
 
     /// Waits for a write if the active faults have disabled the leader but left a connected majority.
@@ -115,7 +122,7 @@ impl<I: Injector> Nemesis<'_, I> {
     fn await_majority_write(
         &mut self,
         last_request: Time,
-        is_worthwhile: fn(&mut Self) -> bool,
+        is_worthwhile: impl Fn(&mut Self) -> bool,
     ) -> Result<Option<bool>, ScheduleAbort> {
         let Some(failover) = self.execution.failover else { return Ok(None) };
 

@@ -65,7 +65,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                     self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(!faults.is_joint()))?;
                 Ok(effect.saw_joint)
             }
-            Condition::Served if self.execution.failover.is_some() => self.await_write(),
+            Condition::Served if self.execution.failover.is_some() => self.await_write(limit_ms),
             Condition::Served => self.wait_for(limit_ms, &|_| Awaited::write_after(before.now)),
             Condition::CaughtUp => self.wait_for(limit_ms, &|faults| caught_up(faults, before.clone())),
             Condition::Recovered => self.await_recovery(),
