@@ -325,8 +325,8 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         self.members.clone().into_iter().map(|node| self.steps().state(node).term).max().unwrap_or(0)
     }
 
-    /// The leader, if all other members follow. A pre-candidate counts as a follower, because some logs do not
-    /// show that it has returned to the leader of its term.
+    /// The leader, if all other members follow. A pre-candidate counts as a follower, because some logs do
+    /// not show that it has returned to the leader of its term.
     fn only_leader(&mut self) -> Option<NodeId> {
         let mut leaders = self.members.clone();
         leaders.retain(|&node| {
