@@ -59,6 +59,36 @@ def has_quorum(self): return True",
     assert_contains(&text, &["1 test passed", "not the 1000 ms of `election_ms`"]);
 }
 
+/// The log shows the return to the leader late; or the node stays a pre-candidate, with a short timer.
+#[apply(case)]
+#[each(["late-line", "retries"])]
+fn the_end_of_a_pre_vote_round_is_not_measured_as_a_timeout(habit: &str) {
+    require_exactness();
+    let checkout = with_subclass(&format!(
+        "HABIT, asked_in = '{habit}', None
+def later(self, share, *call): asyncio.get_running_loop().call_later(share * self.timeout, *call)
+def is_asking(self): return self.role == 'pre-candidate' and self.asked_in == self.term
+def ask_for_pre_votes(self):
+    self.asked_in = self.term
+    super().ask_for_pre_votes()
+    if self.HABIT == 'retries': self.set_timer(0.4 * self.timeout, self.ask_for_pre_votes)
+    else: self.later(1, lambda: self.role == 'follower' and self.become('follower'))
+def become(self, role):
+    if role == 'follower' and self.is_asking(): self.role = role
+    else: super().become(role)
+def step_down(self):
+    if not (self.HABIT == 'retries' and self.is_asking()): super().step_down()
+def reset_election_timer(self):
+    if not (self.HABIT == 'retries' and self.is_asking()): super().reset_election_timer()
+def on_pre_vote(self, *arguments): self.later(0.3, super().on_pre_vote, *arguments)
+def has_quorum(self): return True"
+    ));
+    checkout.edit("kv.toml", "[leader]", "[leader]\npre_candidate = 'became pre-candidate'");
+    checkout.edit("kv.toml", "check_quorum = true", "check_quorum = false");
+    let text = checkout.run(0, &format!("suite raft one-vote {OPTIONS}"));
+    assert!(!text.contains("not the 1000 ms of `election_ms`"), "{text}");
+}
+
 #[apply(case)]
 fn the_limits_of_the_boot_and_the_recovery_grow_with_the_timeout() {
     require(Needs::Steps);

@@ -56,8 +56,13 @@ impl<I: Injector> Nemesis<'_, I> {
         }
 
         let began = self.time_source.now();
-        let results = Measurements::default();
-        let mut stopwatch = Stopwatch { timers: self.execution.timers, members, results, nemesis: self };
+        let mut stopwatch = Stopwatch {
+            timers: self.execution.timers,
+            members,
+            results: Measurements::default(),
+            follows_silently: false,
+            nemesis: self,
+        };
         match what {
             Measurement::Timeouts => stopwatch.measure_timeouts()?,
             Measurement::Start => stopwatch.measure_start(nodes[0])?,
@@ -75,6 +80,8 @@ struct Stopwatch<'n, 'a, I: Injector> {
     /// The best knowledge so far.
     timers: Timers,
     results: Measurements,
+    /// Whether a pre-candidate has returned to its leader without a line in its log, as in openraft.
+    follows_silently: bool,
 }
 
 /// The experiments.
@@ -143,7 +150,10 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
             }
             for (&node, &state) in &before {
                 let has_sent = self.is_any_waiting(&links_from(node, &followers));
-                if has_sent || self.steps().state(node) != state {
+                // A late line can still report that the node has returned to its leader.
+                let now = self.steps().state(node);
+                let has_new_role = now.role != state.role && now.role != Some(Role::Follower);
+                if has_sent || has_new_role || now.term != state.term {
                     times_ms.entry(node).or_insert(elapsed_ms);
                 }
             }
@@ -281,9 +291,17 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         let mut answers = BTreeMap::<NodeId, u32>::new();
         let mut has_written = false;
         let first_term = self.highest_term();
+        let mut silent_since = began;
 
         while self.since(began) <= self.limit_ms() {
             let delivered = self.deliver(&links);
+
+            // A real pre-candidate would have asked again within its timeout.
+            if !self.has_silent_pre_candidate(&delivered) {
+                silent_since = self.now();
+            }
+            self.follows_silently |= self.since(silent_since) > 2 * self.timers.longest_ms;
+
             let current = self.only_leader().map(|node| (node, self.steps().state(node).term));
             if std::mem::replace(&mut tenure, current) != current {
                 answers.clear();
@@ -325,12 +343,24 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         self.members.clone().into_iter().map(|node| self.steps().state(node).term).max().unwrap_or(0)
     }
 
-    /// The leader, if all other members follow. A pre-candidate counts as a follower, because some logs do
-    /// not show that it has returned to the leader of its term.
+    /// Whether the logs show pre-candidates, and these have sent nothing except to a leader.
+    fn has_silent_pre_candidate(&mut self, delivered: &BTreeSet<Link>) -> bool {
+        let mut pre_candidates = self.members.clone();
+        pre_candidates.retain(|&node| self.steps().state(node).role == Some(Role::PreCandidate));
+        let mut voters = self.members.clone();
+        voters.retain(|&node| !self.steps().state(node).leads());
+
+        let mut requests = pre_candidates.iter().flat_map(|&node| links_from(node, &voters));
+        !pre_candidates.is_empty() && !requests.any(|link| delivered.contains(&link))
+    }
+
+    /// The leader, if all other members follow.
     fn only_leader(&mut self) -> Option<NodeId> {
         let mut leaders = self.members.clone();
-        leaders.retain(|&node| {
-            !matches!(self.steps().state(node).role, Some(Role::Follower | Role::PreCandidate))
+        leaders.retain(|&node| match self.steps().state(node).role {
+            Some(Role::Follower) => false,
+            Some(Role::PreCandidate) => !self.follows_silently,
+            _ => true,
         });
         let &[leader] = &leaders[..] else { return None };
         self.steps().state(leader).leads().then_some(leader)
