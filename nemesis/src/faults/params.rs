@@ -166,8 +166,12 @@ impl Params {
     ///
     /// The name or the value is invalid. The error message contains the valid names or values.
     pub fn set(&mut self, declared: &[Param], name: &str, text: &str) -> Result<(), ParamError> {
-        let value = find(declared, name)?.parse(text)?;
-        self.0.insert(name.to_owned(), value);
+        let parameter = find(declared, name)?;
+        // A path would swallow the next setting, and then match no file.
+        if let Some(next) = declared.iter().find(|next| text.contains(&format!(",{}=", next.name))) {
+            return Err(ParamError::Comma(next.name));
+        }
+        self.0.insert(name.to_owned(), parameter.parse(text)?);
         Ok(())
     }
 
@@ -271,6 +275,8 @@ pub enum ParamError {
     Value { name: &'static str, value: String, accepted: String },
     #[error("{0} cannot be such a range or time")]
     Kind(&'static str),
+    #[error("write `:` instead of the comma before `{0}`")]
+    Comma(&'static str),
 }
 
 /// Checks that a parameter can be any number between two `ends`, or without them, a time.
@@ -319,6 +325,13 @@ mod tests {
 
         let others = Params::default().complete(PARAMS, &mut Rng::new(1, 1));
         assert_eq!(others.word("clock"), all.word("clock"), "setting one parameter does not change another");
+    }
+
+    #[test]
+    fn a_value_does_not_swallow_a_setting_that_follows_a_comma() {
+        let error = set(&[("path", "log,percent=5")]).expect_err("two settings");
+        assert_eq!(error, "write `:` instead of the comma before `percent`");
+        assert_eq!(set(&[("path", "a,b=c")]).expect("a file name").word("path"), "a,b=c");
     }
 
     #[test]
