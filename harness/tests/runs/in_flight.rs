@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, require_exactness, with_bundled};
+use crate::support::{Checkout, assert_contains, require_exactness, with_bundled, with_subclass};
 
 #[apply(case)]
 fn a_removal_whose_outcome_is_open_may_commit_or_get_lost() {
@@ -93,4 +93,45 @@ fn a_wait_for_a_doubtful_majority_does_not_outlast_the_heal_of_a_removal() {
     // With these timers, the limit of an outage is longer than that of the heal.
     let timers = "--election-timeout 5s --heartbeat 1s";
     checkout.run(0, &format!("test --system black-box --scenario ./steps.toml {timers} --rate 1 --seed 1"));
+}
+
+/// A store that counts its quorum among the nodes of the boot stops serving.
+#[apply(case)]
+#[each(["voters", "boot"])]
+fn an_outage_is_judged_although_the_member_list_shows_the_removal_late(quorum_of: &str) {
+    let checkout = with_subclass(&format!(
+        r"listed_from = None
+def boot(self): return {{self.address, *self.peers}}
+def voters(self):
+    changes = [entry.value for entry in self.log if entry.method == 'VOTERS']
+    return set(changes[-1].split(',')) if changes else self.boot()
+def is_majority_with(self, peers):
+    return 2 * len({{self.address, *peers}} & self.voters()) > len(self.{quorum_of}())
+def has_quorum(self): return True
+def apply(self, entry): return (200, '') if entry.method == 'VOTERS' else super().apply(entry)
+async def execute(self, method, key, value):
+    if key != 'members': return await super().execute(method, key, value)
+    if method == 'GET':
+        if self.voters() != self.boot(): self.listed_from = self.listed_from or monotonic() + 3
+        is_late = self.listed_from and monotonic() < self.listed_from
+        return 200, '\n'.join(self.boot() if is_late else self.voters())
+    if self.role != 'leader': return NOT_LEADER
+    voters = self.voters() - {{value}} if method == 'DELETE' else self.voters() | {{value}}
+    if voters != self.voters(): self.propose(Entry(self.term, 'VOTERS', '', ','.join(sorted(voters))))
+    return 200, ''"
+    ));
+    let actions = "[actions]\nmembers = 'GET /members'\nremove = 'DELETE /members/{target_address}'\n\
+        add = 'POST /members/{target_address}'\n[leader]";
+    checkout.edit("kv.toml", "[leader]", actions);
+    checkout.edit("kv.toml", "check_quorum = true", "check_quorum = false");
+    checkout.write_steps(
+        4,
+        "held = hold all; deliver all; elect n1; deliver all; write 1 at n1; deliver all; heal held; \
+        removal = remove-member n4; wait 0.1; down = kill n3+n4; optional until served within 1; \
+        heal down; until served; until injected within 40; heal removal; until healed within 40",
+    );
+
+    let command = "test --system kv.toml --scenario ./steps.toml --election-timeout 300ms --rate 10 --seed 1";
+    let text = checkout.run(i32::from(quorum_of == "boot"), command);
+    assert_eq!(text.contains("are a connected majority"), quorum_of == "boot", "{text}");
 }

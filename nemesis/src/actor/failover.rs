@@ -74,12 +74,14 @@ impl<I: Injector> Nemesis<'_, I> {
 
     /// Executes `until served`, and returns whether a new write has succeeded.
     ///
-    /// If the majority depends on an open change of members, the checker judges no outage, so the wait ends
-    /// after `limit_ms`. A longer one could outlast the heal of that change, which needs a majority too.
+    /// While the majority depends on an open change of members, the wait goes on, because the change may yet
+    /// be confirmed. But if a heal is stuck too, the majority is probably gone, and that heal would time out.
+    /// The wait then ends after `limit_ms`.
     pub(super) fn await_write(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         let end = self.time_source.now() + Duration::from_millis(limit_ms);
         let is_worthwhile = |this: &mut Self| {
-            this.has_majority() || (this.time_source.now() < end && this.may_have_majority())
+            let has_time = this.time_source.now() < end || !this.faults.is_heal_stuck();
+            this.has_majority() || (has_time && this.may_have_majority())
         };
         let now = self.faults.injector.counts().now;
         Ok(self.await_majority_write(now, is_worthwhile)? == Some(true))

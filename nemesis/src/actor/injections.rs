@@ -30,7 +30,7 @@ use super::injector::{Changes, Ended, Injector, Task, TaskState};
 use super::record::{FaultRecord, Record, Records, delayed_by, skipped};
 use super::time_source::TimeSource;
 use crate::Rng;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs, PAUSE, Params};
+use crate::faults::{APPLIED_WITHIN, Fault, FaultError, InjectionParams, Needs, PAUSE, Params};
 use crate::script::{Injection, Script};
 use crate::targets::roles::{Assigned, Resolver};
 use crate::targets::{Roles, Target, TargetError};
@@ -195,6 +195,13 @@ impl<'a, I: Injector> Injections<'a, I> {
 
     pub(super) fn is_healing(&self, only: Option<usize>) -> bool {
         self.stages(only).any(|stage| matches!(stage, Stage::Healing(_)))
+    }
+
+    /// Whether a heal has already taken longer than a cluster with a majority needs for a change of members.
+    pub(super) fn is_heal_stuck(&self) -> bool {
+        self.open.values().any(|(open, stage)| {
+            matches!(stage, Stage::Healing(_)) && self.time_source.now() > open.began + APPLIED_WITHIN
+        })
     }
 
     /// Whether a fault that requires this capability is being injected or healed.

@@ -45,6 +45,7 @@ use disk::power::PowerCut;
 pub use error::FaultError;
 use error::FaultResult;
 pub use maintenance::CHANGE_VERSION;
+pub(crate) use members::changes::APPLIED_WITHIN;
 pub use model::FaultModel;
 pub(crate) use params::check_range;
 pub use params::{Param, ParamError, Params, Range};

@@ -24,7 +24,7 @@ use crate::faults::error::FaultResult;
 
 /// The time limit for a membership change, including an election and the time that a learner needs to catch
 /// up.
-pub(in crate::faults) const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The interval at which the nemesis checks for answers.
 pub(super) const POLL: Duration = Duration::from_millis(10);
