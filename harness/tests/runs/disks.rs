@@ -122,6 +122,19 @@ fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
 }
 
 #[apply(case)]
+#[each(["disk-eio:operation=write:nth=1:percent=100", "disk-hang"])]
+fn a_disk_fault_counts_only_if_its_path_is_used(fault: &str) {
+    require_stepped_disks();
+    let checkout = Checkout::new();
+    checkout.write_steps(3, &format!("wait 0.5; {fault}:path=wal-* follower; wait 1; heal"));
+    checkout.run(0, QUICK);
+
+    checkout.edit("steps.toml", "wal-*", "wall-*");
+    assert_contains(&checkout.run(2, QUICK), &["×0 (1 unconfirmed)", "`wall-*`"]);
+    checkout.run(2, "check results/latest/history.jsonl");
+}
+
+#[apply(case)]
 fn zeros_cost_nothing_and_a_full_disk_names_its_limit() {
     require_stepped_disks();
     let checkout =

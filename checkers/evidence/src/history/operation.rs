@@ -1,13 +1,13 @@
 //! A well-formed history and its operations. An operation consists of an invocation and its completion.
 //!
 //! A history can have millions of operations, so each event is stored only once. The events of clients are
-//! stored as operations. All other events are stored as they were recorded. [`History::recorded`] returns all
-//! events in the order of recording.
+//! stored as operations. All other events are stored as they were recorded, except that a heal can disprove
+//! its injection. [`History::recorded`] returns all events in the order of recording.
 
 use super::script::ScriptEntry;
 use super::{
     Appendix, Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, OpKind, ProcessId,
-    Reply, RunStage, Time, Value, Values, format_2,
+    Reply, RunStage, Time, Value, Values, format_2, receipt,
 };
 use crate::history::EventRef;
 use crate::history::json::Malformed;
@@ -513,6 +513,7 @@ impl HistoryBuilder {
             }
             _ => {
                 format_2::convert(event_index, &event, script);
+                receipt::revise_injection(&event, incidents);
                 incidents.push((event_index, event));
             }
         }

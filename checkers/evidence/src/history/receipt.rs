@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
 use super::format_2::FormerSource;
+use super::{Event, EventIndex, FaultAction, NodeId};
 
 /// The outcome of an injection or heal, with evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,25 @@ impl Receipt {
     /// Returns the nodes about which it has an observation from this source.
     pub fn nodes_of(&self, source: Source) -> impl Iterator<Item = NodeId> {
         self.evidence.iter().filter(move |seen| seen.source == source).filter_map(|seen| seen.node)
+    }
+}
+
+/// Takes back the proof of an injection if `event` is its heal, and shows that it had no effect. The file
+/// cannot say so, because the receipt of the injection was written long before.
+pub(super) fn revise_injection(event: &Event, earlier: &mut [(EventIndex, Event)]) {
+    let Event::Fault { injection: healed, action: FaultAction::Heal, receipt, .. } = event else { return };
+    let Some(disproof) = receipt.evidence.iter().find(|seen| seen.source == Source::UnusedPath) else {
+        return;
+    };
+
+    for (_, earlier) in earlier {
+        if let Event::Fault { injection, action: FaultAction::Inject, receipt, .. } = earlier
+            && injection == healed
+            && receipt.outcome == Outcome::Installed
+        {
+            receipt.outcome = Outcome::Indeterminate;
+            receipt.evidence.push(disproof.clone());
+        }
     }
 }
 
@@ -107,6 +126,8 @@ pub enum Source {
     TornFile,
     /// A faulty disk on which its node has never stored anything.
     UnusedDisk,
+    /// A heal has found that the fault met no operation on the files that its `path` selects.
+    UnusedPath,
     /// A faulty disk that has no space left after a heal, because its node has filled it.
     FilledDisk,
     /// The members that the nodes report.
@@ -175,7 +196,11 @@ impl Observation {
             Source::DiskProbe | Source::FilledDisk => "probe on the disk",
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
-            Source::DiskJournal | Source::DiskLoss | Source::TornFile | Source::UnusedDisk => "disk journal",
+            Source::DiskJournal
+            | Source::DiskLoss
+            | Source::TornFile
+            | Source::UnusedDisk
+            | Source::UnusedPath => "disk journal",
             Source::MemberList
             | Source::RefusedReturn
             | Source::StillJoint

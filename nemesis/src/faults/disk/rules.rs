@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::history::NodeId;
-use evidence::history::Source::{DiskJournal, DiskProbe, FilledDisk, Nemesis};
+use evidence::history::Source::{DiskJournal, DiskProbe, FilledDisk, Nemesis, UnusedPath};
 use evidence::text::wording::{Remark, Wording};
 use nix::errno::Errno;
 use parking_lot::Mutex;
@@ -237,6 +237,7 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
 
     let mut hanging = std::mem::take(&mut cx.active.hanging);
     let mut paths = BTreeMap::new();
+    let mut all_hits = 0;
     while let Some(((node, id), path)) = cx.active.disk_rules.pop_first() {
         let disk = disk(cx.cluster, node)?;
         let hits = disk.disarm(id);
@@ -244,6 +245,16 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
         cx.proof
             .note(DiskJournal.saw(format!("affected operations of the node: {hits}{no_effect}")).on(node));
         paths.insert(node, path);
+        all_hits += hits;
+    }
+
+    // A probe makes up a file that matches, so it succeeds even if the pattern is misspelt. A fault on all
+    // files was in force although its node was idle, like a partition without traffic.
+    if let Some(path) = paths.values().next().map(Pattern::to_string)
+        && path != "*"
+        && all_hits == 0
+    {
+        cx.proof.note(UnusedPath.saw(format!("no operation on `{path}` was affected; check its `path`")));
     }
 
     for (node, path) in paths {
