@@ -26,6 +26,18 @@ fn a_wait_that_times_out_is_named_by_its_line_and_told_in_the_story() {
 }
 
 #[apply(case)]
+fn a_write_ends_only_when_its_large_value_has_arrived() {
+    require_exactness();
+    let checkout = Checkout::new();
+    // At this rate, all values are large, but there are too few operations for a verdict.
+    checkout.write_steps(3, "opening");
+    checkout.run(2, &TEST.replace("--rate 5", "--rate 1 --value-bytes 800000"));
+
+    let opening = &checkout.events("step")[0]["step"];
+    assert!(opening["effect"]["delivered"][0][2].as_u64() > Some(800_000), "{opening}");
+}
+
+#[apply(case)]
 fn what_is_lost_on_a_cut_link_does_not_arrive_after_the_heal() {
     require_exactness();
     let checkout = Checkout::new();
