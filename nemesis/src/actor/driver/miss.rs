@@ -1,7 +1,7 @@
 //! Finds out why a step command has missed its aim.
 //!
 //! No message is ever read, but the bytes on the links tell much. If none were delivered, none were sent. If
-//! some were delivered and their receiver slept on, it had closed their connection.
+//! some were delivered and their receiver slept on, it had closed their connection, or waited for its disk.
 
 use std::fmt;
 
@@ -62,7 +62,9 @@ impl StepDriver<'_> {
             _ if is_down(&receiver) => down(receiver),
             Some(LinkBytes(sender, ..)) => Miss::new(
                 FailureCause::CallExpired,
-                format!("{receiver} had closed the connection when the message of {sender} arrived"),
+                format!(
+                    "{receiver} had closed the connection or was stuck when the message of {sender} arrived"
+                ),
             ),
             None if senders.iter().all(is_down) => down(*senders.first()?),
             None => Miss::new(FailureCause::NothingSent, format!("{names} sent {receiver} nothing")),
