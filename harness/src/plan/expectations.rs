@@ -29,14 +29,16 @@ impl Plan {
             FaultSource::Named(scenarios) => {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
                 // Every kill, pause and partition must take effect, and so must every change of version,
-                // since each builds on the earlier ones. For other faults, once is enough.
-                self.expect_scripts(|name, times| {
-                    if BASIC_FAULTS.contains(&name) || name == nemesis::faults::CHANGE_VERSION.name {
-                        times
-                    } else {
-                        1
+                // since each builds on the earlier ones. So must a fault that names files, or another of its
+                // kind would hide a misspelt path. For other faults, once is enough.
+                let mut strict = BTreeSet::from_iter(BASIC_FAULTS);
+                strict.insert(nemesis::faults::CHANGE_VERSION.name);
+                for injection in self.schedule.injections() {
+                    if injection.params.optional_word("path").is_some_and(|path| path != "*") {
+                        strict.insert(injection.fault.name);
                     }
-                });
+                }
+                self.expect_scripts(|name, times| if strict.contains(name) { times } else { 1 });
 
                 if scenarios
                     .iter()
@@ -123,7 +125,7 @@ impl Plan {
         });
     }
 
-    pub(super) fn expect_scripts(&mut self, required: fn(&str, u64) -> u64) {
+    pub(super) fn expect_scripts(&mut self, required: impl Fn(&str, u64) -> u64) {
         self.expect_faults(required);
         // A scenario may keep the cluster from serving for most of its time.
         self.expectations.ok_operations_min = self.ok_operations_min() / 4;
@@ -138,7 +140,7 @@ impl Plan {
 
     /// `required` receives the name of a fault and its planned injections, and returns how many of them must
     /// take effect.
-    fn expect_faults(&mut self, required: fn(&str, u64) -> u64) {
+    fn expect_faults(&mut self, required: impl Fn(&str, u64) -> u64) {
         let mut planned = BTreeMap::new();
         for injection in self.schedule.injections() {
             *planned.entry(injection.fault.name).or_default() += 1;

@@ -126,11 +126,12 @@ fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
 fn a_disk_fault_counts_only_if_its_path_is_used(fault: &str) {
     require_stepped_disks();
     let checkout = Checkout::new();
-    checkout.write_steps(3, &format!("wait 0.5; {fault}:path=wal-* follower; wait 1; heal"));
+    let round = |path| format!("wait 1; {fault}:path={path} follower; wait 1; heal");
+    checkout.write_steps(3, &round("wal-*"));
     checkout.run(0, QUICK);
 
-    checkout.edit("steps.toml", "wal-*", "wall-*");
-    assert_contains(&checkout.run(2, QUICK), &["×0 (1 unconfirmed)", "`wall-*`"]);
+    checkout.write_steps(3, &format!("{}; {}", round("wal-*"), round("wall-*")));
+    assert_contains(&checkout.run(2, QUICK), &["×1 (1 unconfirmed)", "`wall-*`"]);
     checkout.run(2, "check results/latest/history.jsonl");
 }
 
