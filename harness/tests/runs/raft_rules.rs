@@ -164,7 +164,7 @@ fn figure_8_passes_only_if_the_old_entries_have_travelled_alone() {
     let checkout = Checkout::new();
     let suite = "suite raft own-term-commit --jobs 1 --shrink-budget 0";
     checkout.run(1, &format!("{suite} --bug commit-old-term"));
-    let text = checkout.run(2, &format!("{suite} --bug commit-old-term --param append_entries_max=1000"));
+    let text = checkout.run(2, &format!("{suite} --bug commit-old-term --param append_entries_max=2000"));
     assert_contains(&text, &["1 test not staged", "unstaged"]);
 }
 
