@@ -21,6 +21,8 @@ const JOURNAL_6: &str = "45f5f576";
 const JOURNAL_7: &str = "97dedfba";
 const JOURNAL_8: &str = "b39ccc11";
 const CORPORA: [&str; 4] = [JOURNAL_5, JOURNAL_6, JOURNAL_7, JOURNAL_8];
+/// It has journal 8 too, and only what that corpus lacks. `parts/promises.sh` describes its checkouts.
+const PROMISES: &str = "30f730ef";
 const SHARDS: &str = "results/nightly/2027-01-02-1of2 results/nightly/2027-01-02-2of2";
 /// A night in which nothing fails.
 const QUIET: &str =
@@ -227,6 +229,39 @@ fn a_folder_of_tests_still_runs_and_its_failures_keep_their_names() {
     for name in states(&stored).keys() {
         assert_eq!(tonight.get(name), Some(&json!("open")), "{name}");
     }
+}
+
+#[apply(case)]
+#[each(["controls", "sharing", "variants", "untested"])]
+fn promises_controls_and_their_failures_are_reported_again(project: &str) {
+    let checkout = unpack(PROMISES);
+    for file in checkout.find(project, "plan.json") {
+        let plan = Plan::read(&checkout.path(&file)).expect("it can still run");
+        require_fields(&checkout.read_json(&file), &json!(plan), true, &file);
+    }
+
+    let summaries = checkout.find(project, "summary.json");
+    assert!(!summaries.is_empty());
+    for file in summaries {
+        let stored = checkout.read_json(&file);
+        let directory = Path::new(&file).with_file_name("");
+        let mut report = checkout.command("report --json");
+        report.arg(directory.strip_prefix(project).expect("its project")).current_dir(checkout.path(project));
+        let output = report.output().expect("the harness starts");
+        let now: Json = serde_json::from_slice(&output.stdout).expect(&file);
+
+        for field in ["status", "failures", "acceptances", "promises"] {
+            require_fields(&stored[field], &now[field], true, &format!("{file}: {field}"));
+        }
+    }
+}
+
+#[apply(case)]
+fn the_next_night_still_accepts_an_untested_promise() {
+    require(Needs::Steps);
+    let checkout = unpack(PROMISES);
+    let mut night = checkout.command("nightly nightly.toml one-vote calm --night 2027-01-03 --jobs 1");
+    assert_contains(&run_command(0, night.current_dir(checkout.path("untested"))), &["KNOWN"]);
 }
 
 #[apply(case)]
