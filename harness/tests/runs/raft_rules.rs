@@ -129,7 +129,7 @@ fn a_failed_step_says_what_it_saw() {
     assert_contains(&overtaken, &["the step `same-term n1` in line 9 failed", "n2 led term"]);
 }
 
-/// The whole suite would be too much for one part of the rotation.
+/// In one piece, the suite would make its shard of the tier `slow` far longer than the others.
 #[apply(case)]
 #[each(["1/6", "2/6", "3/6", "4/6", "5/6", "6/6"])]
 fn the_correct_store_passes(shard: &str) {

@@ -249,16 +249,12 @@ fn run(mut arguments: Arguments) -> Result<ExitCode, String> {
     let (program, _) = paths[0].split_once("::").expect("a path begins with the program");
     tiers::check_entries(program, &paths)?;
 
-    let selection = Selection::from_environment(arguments.filter.is_some())?;
+    let selected = Selection::from_environment(arguments.filter.is_some())?.apply(&paths)?;
+    let left_out = paths.len() - selected.len();
     let shows_output = arguments.nocapture;
     let mut trials = Vec::new();
-    let mut left_out = 0;
     let mut cpus_per_test = None;
-    for path in &paths {
-        let Some(tier) = selection.tier_of(path)? else {
-            left_out += 1;
-            continue;
-        };
+    for (path, tier) in selected {
         let name = &path[program.len() + "::".len()..];
         let path = path.clone();
         let trial = Trial::ignorable_test(name, move || run_in_child(&path, shows_output, tier.limit()));
@@ -281,7 +277,7 @@ fn run(mut arguments: Arguments) -> Result<ExitCode, String> {
     let conclusion = libtest_mimic::run(&arguments, trials);
 
     if !arguments.list && left_out > 0 && arguments.filter.is_none() {
-        eprintln!("note: {left_out} tests of this program are in other tiers or parts; see .ci/tiers.toml");
+        eprintln!("note: {left_out} tests of this program are in other tiers or shards; see .ci/tiers.toml");
     }
     for (reason, count) in &*NOT_RUN.lock().expect("counting cannot panic") {
         let tests = if *count == 1 { "test" } else { "tests" };

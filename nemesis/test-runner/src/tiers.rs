@@ -11,8 +11,8 @@ use serde::Deserialize;
 
 /// The names of the tiers to run, separated by spaces, or `all`.
 const TIER: &str = "HARNESS_TESTS_TIER";
-/// The part to run of a tier that has parts: a number from 1, or `all`, which is the default.
-const PART: &str = "HARNESS_TESTS_PART";
+/// The part of the selected tests to run, as in `2/8`. By default, all of them run.
+const SHARD: &str = "HARNESS_TESTS_SHARD";
 
 const QUICK: &str = "quick";
 /// A filter alone does not select this tier, so that `cargo test etcd` downloads nothing.
@@ -29,7 +29,6 @@ static TIERS: LazyLock<BTreeMap<String, Tier>> = LazyLock::new(|| {
 pub(crate) struct Tier {
     pub(crate) cpus_per_test: Option<usize>,
     minutes: u64,
-    parts: Option<u32>,
     tests: Vec<String>,
 }
 
@@ -43,7 +42,8 @@ impl Tier {
 /// The tests that this invocation asks for.
 pub(crate) struct Selection {
     tiers: Vec<&'static str>,
-    part: Option<u32>,
+    /// The number of the shard, from 1, and the number of shards.
+    shard: (usize, usize),
 }
 
 impl Selection {
@@ -63,31 +63,37 @@ impl Selection {
             }
         }
 
-        let parts = TIERS.values().filter_map(|tier| tier.parts).min().unwrap_or(1);
-        let part = match env::var(PART).unwrap_or_default().trim() {
-            "" | "all" => None,
-            text => match text.parse() {
-                Ok(number) if (1..=parts).contains(&number) => Some(number),
-                _ => return Err(format!("{PART} is `{text}`, but must be 1 to {parts}, or `all`")),
-            },
-        };
-        Ok(Self { tiers, part })
+        let text = env::var(SHARD).unwrap_or_else(|_| "1/1".to_owned());
+        let shard = parse_shard(&text).ok_or_else(|| {
+            format!("{SHARD} is `{text}`, but must name one of several shards, such as 2/8")
+        })?;
+        Ok(Self { tiers, shard })
     }
 
-    /// Returns the tier of a test, if the test is selected. Its `path` begins with its program.
-    pub(crate) fn tier_of(&self, path: &str) -> Result<Option<&'static Tier>, String> {
-        let (_, name, tier) = entries()
-            .filter(|(entry, ..)| fits(entry, path))
-            .max_by_key(|(entry, ..)| entry.len())
-            .ok_or_else(|| format!("{path} is in no tier; add its program to .ci/tiers.toml"))?;
+    /// Returns the selected tests among these sorted `paths`, each with its tier.
+    ///
+    /// The shards take the tests in turn. Neighbours cost about the same, so the shards do too.
+    pub(crate) fn apply<'a>(&self, paths: &'a [String]) -> Result<Vec<(&'a String, &'static Tier)>, String> {
+        let mut selected = Vec::new();
+        for path in paths {
+            let (_, name, tier) = entries()
+                .filter(|(entry, ..)| fits(entry, path))
+                .max_by_key(|(entry, ..)| entry.len())
+                .ok_or_else(|| format!("{path} is in no tier; add its program to .ci/tiers.toml"))?;
+            if self.tiers.contains(&name) {
+                selected.push((path, tier));
+            }
+        }
 
-        // A hash keeps each test in its part when others come and go.
-        let is_in_part = match (tier.parts, self.part) {
-            (Some(parts), Some(part)) => crc32fast::hash(path.as_bytes()) % parts + 1 == part,
-            _ => true,
-        };
-        Ok((is_in_part && self.tiers.contains(&name)).then_some(tier))
+        let (number, shards) = self.shard;
+        Ok(selected.into_iter().skip(number - 1).step_by(shards).collect())
     }
+}
+
+fn parse_shard(text: &str) -> Option<(usize, usize)> {
+    let (number, shards) = text.split_once('/')?;
+    let (number, shards) = (number.parse().ok()?, shards.parse().ok()?);
+    (1..=shards).contains(&number).then_some((number, shards))
 }
 
 /// Fails if an entry for this program fits none of its tests, or stands twice. A renamed test would otherwise
