@@ -137,6 +137,10 @@ fn last_reads<'a>(operations: &[&'a Operation], end: Time) -> Vec<(&'a Operation
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
+    // A number in place of a set, for example, lacks every element, but proves no loss.
+    if let Some(reason) = history.object().unsupported_reason(history) {
+        return Finding::unknown(UnknownReason::CheckerFailed, reason);
+    }
     let Some(end) = history.stage_start(RunStage::FinalReads) else {
         return Finding::unknown(UnknownReason::Incomplete, "the run ended before its final reads");
     };

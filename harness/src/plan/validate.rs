@@ -242,7 +242,9 @@ impl Plan {
         if workload.guard == Guard::Unguarded && !system.client.has_unguarded_updates() {
             return refuse("has a client that guards every update of a list or counter", "append or counter");
         }
-        if workload.operation_kinds.contains(&OpKind::Watch) && !system.supports(OpKind::Watch) {
+        if workload.operation_kinds.contains(&OpKind::Watch)
+            && !system.supports(workload.object, OpKind::Watch)
+        {
             return refuse("has no client that watches from a revision", "register");
         }
         if workload.guard == Guard::Range && !system.client.has_leases() {

@@ -257,15 +257,18 @@ pub(crate) fn probe(workload: &Workload, key: &str) -> Vec<Op> {
 /// lists the supported workloads.
 pub(crate) fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKind>> {
     let all = workload.operation_kinds.iter().copied();
-    let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
+    let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(workload.object, kind));
     let Some(kind) = missing.into_iter().find(|&kind| kind != OpKind::Cas) else { return Ok(supported) };
     let name = workload.name;
+    let object = workload.object.name();
     let system_name = &system.name;
     let error = Error::usage(match kind {
         OpKind::Other => {
             format!("--workload {name}: the description of {system_name} has no table [workload]")
         }
-        _ => format!("--workload {name}: the clients of {system_name} do not support {kind}"),
+        _ => format!(
+            "--workload {name}: the clients of {system_name} do not support {kind} for the object {object}"
+        ),
     });
     let others = known_to(system).map(|other| other.name).collect::<Vec<_>>();
     Err(error.help(match &others[..] {
@@ -281,7 +284,10 @@ pub(crate) fn known_to(system: &System) -> impl Iterator<Item = &'static Workloa
         // system.
         let needs_no_features = workload.lease.is_none() && workload.guard == Guard::Revision;
         needs_no_features
-            && workload.operation_kinds.iter().all(|&kind| kind == OpKind::Cas || system.supports(kind))
+            && workload
+                .operation_kinds
+                .iter()
+                .all(|&kind| kind == OpKind::Cas || system.supports(workload.object, kind))
     })
 }
 

@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, with_bundled};
+use crate::support::{Checkout, assert_contains, assert_workloads, with_bundled};
 
 #[apply(case)]
 fn etcd_survives_the_loss_of_its_leader() {
@@ -55,4 +55,23 @@ fn the_stale_read_of_etcd_is_found_through_grpc() {
         .with_file("docs/finds/etcd-stale-read.toml")
         .output("test --system ./grpc.toml --scenario docs/finds/etcd-stale-read.toml --runs 5");
     assert_contains(&text, &["INVALID", "stale read"]);
+}
+
+#[apply(case)]
+#[each(["etcd", "./grpc.toml"])]
+fn each_workload_is_refused_or_valid(system: &str) {
+    require(Needs::Steps);
+    let further = match system {
+        "etcd" => {
+            "append txn set counter queue work-queue lock unguarded-append unguarded-counter guarded-txn lease \
+             fenced-append watch"
+        }
+        _ => "",
+    };
+    let options = format!("--system {system} --nodes 3 --time-limit 10 --rate 50");
+    assert_workloads(
+        &with_bundled("etcd").with_downloads(),
+        &options,
+        &format!("register fresh-register {further}"),
+    );
 }

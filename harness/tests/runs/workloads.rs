@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains};
+use crate::support::{Checkout, assert_contains, assert_workloads, with_subclass};
 
 #[apply(case)]
 fn all_workloads_of_raft_kv_run_together_and_each_is_checked() {
@@ -16,6 +16,48 @@ fn all_workloads_of_raft_kv_run_together_and_each_is_checked() {
         assert_contains(&report, &[&format!("{name}: found a valid order")]);
     }
     checkout.assert_verdicts("valid", &["transactions"]);
+}
+
+/// `released/etcd.rs` does the same for gRPC, and for the leases and watches of etcd.
+#[apply(case)]
+#[each(["http", "http-with-add", "etcd-v3", "redis", "lines"])]
+fn each_workload_is_refused_or_valid(client: &str) {
+    let checkout = with_subclass(
+        "def apply(self, entry):
+    if entry.method == 'POST':
+        total = int(self.values.get(entry.key, 0)) + int(entry.value)
+        entry = entry._replace(method='PUT', value=str(total))
+    return super().apply(entry)",
+    )
+    .with_file("examples/lines.toml")
+    .with_file("examples/client.py");
+
+    let (system, further) = match client {
+        "http" => ("kv.toml", ""),
+        "http-with-add" => {
+            checkout.edit("kv.toml", "\nnot_leader", "\nadd = 'POST /{key}/{value}'\nnot_leader");
+            ("kv.toml", "counter unguarded-counter")
+        }
+        "etcd-v3" => {
+            ("raft-kv", "append txn set counter queue work-queue lock unguarded-append unguarded-counter")
+        }
+        "redis" => ("quorum", "set"),
+        _ => ("examples/lines.toml", ""),
+    };
+    // The timers of `quorum` are fixed.
+    let timers = if system == "quorum" { "" } else { "--election-timeout 300ms" };
+    let options = format!("--system {system} --nodes 3 {timers} --time-limit 2 --rate 50");
+    assert_workloads(&checkout, &options, &format!("register fresh-register {further}"));
+}
+
+#[apply(case)]
+fn replies_that_do_not_fit_their_object_prove_no_lost_write() {
+    let checkout = Checkout::new();
+    checkout.simulate(0, "--system black-box --workload counter --faults none --time-limit 2 --rate 50");
+    for file in ["plan.json", "history.jsonl"].map(|name| format!("results/latest/{name}")) {
+        checkout.edit(&file, "\"counter\"", "\"set\"");
+    }
+    assert_contains(&checkout.run(2, "check results/latest"), &["a set does not support this read"]);
 }
 
 #[apply(case)]

@@ -8,6 +8,7 @@ pub(crate) mod container;
 pub(crate) mod frozen;
 pub(crate) mod recorded_run;
 mod systems;
+mod workloads;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,7 @@ pub(crate) use self::systems::{
     QUICK, STEPPED_ALONE, add_switches, has_done_harm, with_bundled, with_described_ordinary, with_journal,
     with_ordinary, with_script, with_store, with_subclass, with_toy,
 };
+pub(crate) use self::workloads::assert_workloads;
 
 /// These scenarios need two versions of a system, which raft-kv does not have. `released/redis.rs`
 /// shows that they can fail.

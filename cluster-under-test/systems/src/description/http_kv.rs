@@ -27,7 +27,7 @@ use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use evidence::history::{Completion, FailureReason, NodeId, Op, OpKind, Reply, Value};
+use evidence::history::{Completion, FailureReason, NodeId, Object, Op, OpKind, Reply, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tokio::time::Instant;
@@ -136,11 +136,16 @@ impl Default for HttpKvOptions {
 }
 
 impl HttpKvOptions {
-    pub(crate) fn supports(&self, kind: OpKind) -> bool {
-        matches!(kind, OpKind::Read | OpKind::Write)
-            || (kind == OpKind::Cas && self.cas.is_some())
-            || (kind == OpKind::Delete && self.delete.is_some())
-            || (kind == OpKind::Add && self.add.is_some())
+    /// Returns whether there is a request for this operation. A key holds one number, so the only objects are
+    /// registers and counters.
+    pub(crate) fn supports(&self, object: Object, kind: OpKind) -> bool {
+        match (object, kind) {
+            (Object::Register, OpKind::Read | OpKind::Write) => true,
+            (Object::Register, OpKind::Cas) => self.cas.is_some(),
+            (Object::Register, OpKind::Delete) => self.delete.is_some(),
+            (Object::Counter, OpKind::Read | OpKind::Add) => self.add.is_some(),
+            _ => false,
+        }
     }
 
     /// Returns the request that adds to a counter, with its body.

@@ -23,7 +23,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use evidence::history::{Completion, Edn, FailureReason, Object, Op, OpKind, Reply};
+use evidence::history::{Completion, Edn, FailureReason, Object, Op, Reply};
 use evidence::text::log_lines::printable;
 use evidence::trace::SecondResponse;
 use nix::sys::signal::{Signal, killpg};
@@ -37,6 +37,7 @@ use tokio::time::timeout;
 
 use super::CommandArgument;
 use crate::error::Result;
+use crate::protocol::operations::ListedOperation;
 use crate::protocol::{BoxFuture, Client, ClientOptions, RESPONSE_BYTES_MAX, RequestError, may_change_state};
 
 /// The time within which a client program must report that it is ready.
@@ -50,7 +51,7 @@ pub struct LinesOptions {
     pub(crate) command: Vec<CommandArgument>,
     /// The built-in operations that the client program supports. By default all, or none if there is a table
     /// `[workload]`.
-    pub(crate) operations: Option<Vec<OpKind>>,
+    pub(crate) operations: Option<Vec<ListedOperation>>,
     /// The environment variables of the client program, in addition to those of the harness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) env: BTreeMap<String, String>,
@@ -282,8 +283,13 @@ impl Running {
 
         let reply = if let Completion::Ok(reply) = &completion { Some(reply) } else { None };
         if !op.can_end(&completion) || !(matches!(op, Op::Txn { .. }) || object.supports(op, reply)) {
+            let advice = match object {
+                Object::Set => "; if it has no sets, list `counter.add` in `operations`, and not `add`",
+                Object::Counter => "; if it has no counters, list `set.add` in `operations`, and not `add`",
+                _ => "",
+            };
             return Err(FailureReason::invalid_response(&format!(
-                "the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
+                "the client program wrote `{response}`, which is not a valid response to `{}` on a {}{advice}",
                 op.kind(),
                 object.name()
             )));

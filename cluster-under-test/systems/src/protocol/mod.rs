@@ -20,6 +20,7 @@ pub(crate) mod grpc;
 pub(crate) mod http;
 #[cfg(test)]
 pub(crate) mod http_stub;
+pub(crate) mod operations;
 pub(crate) mod redis;
 pub(crate) mod shared_answers;
 

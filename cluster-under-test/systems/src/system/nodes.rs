@@ -9,9 +9,10 @@ use crate::error::{Error, Result};
 use crate::node::program::Program;
 use crate::node::write_file;
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
+use crate::protocol::operations::is_listed;
 use crate::protocol::redis::{self as redis, RedisClient};
 use crate::{Client, ClientOptions, NodeSpec, System};
-use evidence::history::OpKind;
+use evidence::history::{Object, OpKind};
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -124,19 +125,16 @@ impl System {
         }
     }
 
-    /// Returns whether the clients of this system support this kind of operation.
-    pub fn supports(&self, kind: OpKind) -> bool {
+    /// Returns whether the clients of this system support this kind of operation on this object.
+    pub fn supports(&self, object: Object, kind: OpKind) -> bool {
         match &self.client {
             Protocol::EtcdV3 { keys_only, .. } => {
                 (!keys_only && matches!(kind, OpKind::Watch | OpKind::Renew)) || gateway::supports(kind)
             }
-            Protocol::HttpKv(store) | Protocol::Grpc(store) => store.supports(kind),
-            Protocol::Redis(options) => {
-                redis::OPERATIONS.contains(&kind)
-                    && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
-            }
+            Protocol::HttpKv(store) | Protocol::Grpc(store) => store.supports(object, kind),
+            Protocol::Redis(server) => server.supports(object, kind),
             Protocol::Lines(_) if kind == OpKind::Other => self.workload.is_some(),
-            Protocol::Lines(LinesOptions { operations: Some(all), .. }) => all.contains(&kind),
+            Protocol::Lines(LinesOptions { operations: Some(all), .. }) => is_listed(all, object, kind),
             // Few client programs have deletes, watches or leases, and one with its own workload may not even
             // have registers.
             Protocol::Lines(_) => {

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use checkers::{CHECKERS, Checker, Verdict};
 use evidence::Observable;
-use evidence::history::OpKind;
 use evidence::history::trace::{Role, TraceEvent};
+use evidence::history::{Object, OpKind};
 use evidence::text::count;
 use evidence::text::log_lines::printable;
 use nemesis::faults::FAULTS;
@@ -29,12 +29,12 @@ use crate::spec::left_out::Omitted;
 use crate::spec::{ClusterSpec, RunSpec};
 
 /// The checkers that judge only workloads with a certain operation.
-const OPERATIONS: [(&str, OpKind); 5] = [
-    ("transactions", OpKind::Txn),
-    ("watch", OpKind::Watch),
-    ("delivery", OpKind::Enqueue),
-    ("exclusion", OpKind::Campaign),
-    ("leases", OpKind::Renew),
+const OPERATIONS: [(&str, Object, OpKind); 5] = [
+    ("transactions", Object::List, OpKind::Txn),
+    ("watch", Object::Register, OpKind::Watch),
+    ("delivery", Object::Queue, OpKind::Enqueue),
+    ("exclusion", Object::Election, OpKind::Campaign),
+    ("leases", Object::Lease, OpKind::Renew),
 ];
 /// Where the published failures of a library are. A user will meet them, and should not blame their own code.
 const KNOWN_FAILURES: [(&str, &str); 4] = [
@@ -239,7 +239,7 @@ fn checker_needs(checker: &Checker, plan: &Plan) -> Option<String> {
     if let Some(fields) = checker.lacks(&plan.expectations) {
         return Some(format!("needs {fields}"));
     }
-    if OPERATIONS.iter().any(|(name, kind)| *name == checker.name && !system.supports(*kind)) {
+    if OPERATIONS.iter().any(|&(name, object, kind)| name == checker.name && !system.supports(object, kind)) {
         return Some("needs clients with extra operations; see [client.lines]".to_owned());
     }
     if checker.name == checkers::AVAILABILITY.name && plan.failover_ms().is_none() {
@@ -272,8 +272,8 @@ fn missing_fields(plan: &Plan, library: Option<&str>) -> Vec<String> {
             system.knows_election_timeout(),
             "`settings.election_ms`: runs without a calibration then know the timeout too, and check outages",
         ),
-        (system.supports(OpKind::Cas), "`cas`: clients then see more violations"),
-        (system.supports(OpKind::Delete), "`delete`: finds a deleted key that comes back"),
+        (system.supports(Object::Register, OpKind::Cas), "`cas`: clients then see more violations"),
+        (system.supports(Object::Register, OpKind::Delete), "`delete`: finds a deleted key that comes back"),
         (
             stated.pre_vote.is_some() || system.passes("pre_vote"),
             "`settings.pre_vote`: for the tests of PreVote, and some tests of votes",

@@ -32,6 +32,7 @@
 //! executed the command, and the client sends it there. The next operation begins at its own node again, so
 //! that each node is still asked.
 
+use crate::protocol::operations::{ListedOperation, is_listed};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -61,18 +62,6 @@ pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
     let port = address.port();
     ["role", "set hi there", "get hi"].map(|words| format!("redis-cli -h {host} -p {port} {words}")).to_vec()
 }
-
-/// The operations that the Redis client supports.
-pub(crate) const OPERATIONS: &[OpKind] = &[
-    OpKind::Read,
-    OpKind::Write,
-    OpKind::Cas,
-    OpKind::Delete,
-    OpKind::Append,
-    OpKind::Add,
-    OpKind::Enqueue,
-    OpKind::Dequeue,
-];
 
 /// The errors with which a server rejects a command without executing it.
 const REJECTIONS: &[&str] = &[
@@ -108,7 +97,7 @@ pub struct RedisOptions {
     /// The operations that the server supports. By default, the server must support all operations of the
     /// Redis client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) operations: Option<Vec<OpKind>>,
+    pub(crate) operations: Option<Vec<ListedOperation>>,
     /// The sentinel of each node, which reports the master. Without it, a client uses the server of its node.
     pub(crate) sentinel: Option<Sentinel>,
     /// The number of replicas that must have received a write before the client reports success, or a
@@ -117,6 +106,20 @@ pub struct RedisOptions {
     /// The shell commands that `harness up` suggests.
     #[serde(default)]
     pub(crate) examples: Vec<String>,
+}
+
+impl RedisOptions {
+    /// Returns whether the client has a command for this operation, and the server supports that command.
+    pub(crate) fn supports(&self, object: Object, kind: OpKind) -> bool {
+        let has_command = matches!(
+            (object, kind),
+            (Object::Register, OpKind::Read | OpKind::Write | OpKind::Cas | OpKind::Delete)
+                | (Object::List, OpKind::Read | OpKind::Append)
+                | (Object::Set | Object::Counter, OpKind::Read | OpKind::Add)
+                | (Object::Queue, OpKind::Enqueue | OpKind::Dequeue)
+        );
+        has_command && self.operations.as_ref().is_none_or(|list| is_listed(list, object, kind))
+    }
 }
 
 /// The sentinel of a node.
@@ -203,8 +206,7 @@ impl RedisClient {
             Op::Dequeue { key } => {
                 self.update(&["LPOP", key], |answer| Some(Reply::Dequeue { value: number(answer)? })).await
             }
-            // The harness rejects workloads with these operations before a run, because `OPERATIONS` does not
-            // contain them.
+            // The harness rejects workloads with these operations before a run, because `supports` excludes them.
             Op::Acquire { .. }
             | Op::Release { .. }
             | Op::Campaign { .. }
