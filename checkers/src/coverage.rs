@@ -54,8 +54,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding.violations.push(Violation::new(ViolationKind::WhatTheRunExercised, exercised, Vec::new()));
         return finding.doubting(doubts);
     }
+    for fault in summary.faults.iter().filter(|fault| fault.installed == 0 && fault.idle > 0) {
+        finding = finding.without(&format!("the fault {}", fault.name), "it met no disk operation of a node");
+    }
     let optional =
-        not_installed(&summary) + failed_steps(history).count() + script::failovers(history, false);
+        not_installed(&summary) + failed_steps(history).count() + script::failovers(history, false).count();
     with_unchecked_parts(evidence, finding.excusing(Exception::OptionalStep, optional))
 }
 
@@ -78,6 +81,14 @@ pub(crate) fn with_failed_sandbox(evidence: &Evidence) -> Option<Finding> {
         let doubt = Doubt::new(UnknownReason::Incomplete, format!("{text}; the run cannot be judged"));
         Some(Finding::default().doubting([doubt]).by(CHECKER.name).escaped())
     })
+}
+
+/// Returns the only finding of a run whose boot has failed because it was stepped.
+pub(crate) fn with_unsteppable_boot(evidence: &Evidence) -> Option<Finding> {
+    let has_booted = evidence.history.stage_start(RunStage::Drive).is_some();
+    let obstacle = evidence.expectations.boot_obstacle.as_ref().filter(|_| !has_booted)?;
+    let doubt = Doubt::new(UnknownReason::NotSteppable, format!("{obstacle}; use --mode real-time"));
+    Some(Finding::default().doubting([doubt]).by(CHECKER.name).escaped())
 }
 
 /// Returns all reasons why the run is not valid, even if no other checker finds anything.
@@ -270,7 +281,7 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     for fault in &expected.faults {
         let nothing = FaultCounts { name: fault.name.clone(), ..FaultCounts::default() };
         let counts = summary.faults.iter().find(|counts| counts.name == fault.name).unwrap_or(&nothing);
-        if counts.installed < fault.times {
+        if counts.installed + counts.idle < fault.times {
             missing_items.push(format!(
                 "fault {} took effect {}, needed {} ({} skipped, {} unconfirmed)",
                 fault.name,
@@ -282,7 +293,7 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
             missing_items.extend(not_injected(history, counts));
         }
     }
-    let installed = summary.faults.iter().map(|fault| fault.installed as usize).sum::<usize>();
+    let installed = summary.faults.iter().map(|fault| (fault.installed + fault.idle) as usize).sum::<usize>();
     let others = not_installed(summary);
     // Random step commands expect no fault, because many of theirs cannot apply.
     if missing_items.is_empty()
@@ -442,7 +453,7 @@ fn no_successor(evidence: &Evidence) -> Option<String> {
 fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
     if counts.indeterminate == 0 {
         history.stage_start(RunStage::Recovery)?;
-        if counts.installed + counts.skipped == 0 {
+        if counts.installed + counts.idle + counts.skipped == 0 {
             return Some(format!("the harness never tried to inject {}", counts.name));
         }
     }

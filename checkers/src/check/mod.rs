@@ -5,7 +5,7 @@ mod reporters;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::history::{History, RunStage};
-use evidence::receipts::failed_heal;
+use evidence::receipts::{failed_heal, in_doubt_from};
 use evidence::{Evidence, Exception, NO_LOGS, Observable};
 
 use crate::explain::{cause, diagnosis};
@@ -84,9 +84,9 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 /// has no finding. The last finding, which is that of `coverage` for a run, lists its promise as not checked,
 /// and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    if let Some(finding) =
-        coverage::with_failed_sandbox(evidence).or_else(|| coverage::without_visible_leader(evidence))
-    {
+    let spoiled =
+        [coverage::with_failed_sandbox, coverage::with_unsteppable_boot, coverage::without_visible_leader];
+    if let Some(finding) = spoiled.iter().find_map(|only_finding| only_finding(evidence)) {
         return vec![finding];
     }
 
@@ -232,21 +232,21 @@ fn rests_on_logs(finding: &Finding) -> bool {
         || checker.is_some_and(|checker| checker.needs.contains(&Observable::Leader))
 }
 
-/// Replaces the violations of liveness by a doubt if the harness left a fault in force. An earlier outage
-/// still counts.
+/// Replaces the violations of liveness by a doubt if the harness left a fault in force. Those that were
+/// proven before that heal still count.
 fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
     let mut incidents = evidence.history.incidents().iter();
     let Some((heal, failed)) = incidents.find_map(|(_, event)| Some((event, failed_heal(event)?))) else {
         return;
     };
+    let from = in_doubt_from(&evidence.history);
     for finding in findings {
         if finding.verdict() != Verdict::Invalid || !finding.violation_form.depends_on_heals() {
             continue;
         }
-        let is_outage = finding.violation_form == ViolationForm::Outage;
-        finding.violations.retain(|violation| {
-            is_outage && diagnosis::completed_at(evidence, violation).is_some_and(|at| at < heal.time())
-        });
+        finding
+            .violations
+            .retain(|violation| diagnosis::completed_at(evidence, violation).is_some_and(|at| at < from));
         finding.total = finding.violations.len();
         finding.doubts.push(
             Doubt::new(UnknownReason::for_heal(heal), format!("not judged, because {failed}"))

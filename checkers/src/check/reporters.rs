@@ -6,7 +6,7 @@
 
 use evidence::{Evidence, Exception, MajorityService, Observable, Tolerance};
 
-use crate::finding::{Checker, Finding, ViolationForm, ViolationKind, exceptions};
+use crate::finding::{Checker, Finding, Occasions, ViolationForm, ViolationKind, exceptions};
 use crate::{client, coverage, linearizable, liveness, raft};
 
 /// The violations that a run must have been able to show.
@@ -19,6 +19,28 @@ pub struct Target<'a> {
     pub kind: Option<ViolationKind>,
     /// The [identity](crate::finding::Violation::identity), such as the counter of an assertion.
     pub identity: &'a str,
+}
+
+impl Checker {
+    /// Dates its opportunities, so that a test can tell its own from those of other tests in the run. `None`
+    /// if this checker cannot do that.
+    pub fn occasions(&self) -> Option<Occasions> {
+        if self.needs_reads { Some(client::observable_writes) } else { self.occasions }
+    }
+}
+
+impl Target<'_> {
+    /// Returns whether a violation that this `checker` has reported is one of them.
+    pub fn includes(&self, checker: &str, kind: ViolationKind, identity: &str) -> bool {
+        self.checker.is_none_or(|own| own.name == checker)
+            && self.kind.is_none_or(|own| own == kind)
+            && (self.identity.is_empty() || self.identity == identity)
+    }
+
+    /// Like [`includes`](Self::includes), for a violation whose checker is not known.
+    pub fn may_include(&self, kind: ViolationKind, identity: &str) -> bool {
+        reporters(kind).iter().any(|checker| self.includes(checker.name, kind, identity))
+    }
 }
 
 /// Returns why a run with these findings could not have shown such a violation; `None` if it could.

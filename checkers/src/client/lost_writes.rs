@@ -53,6 +53,7 @@ pub(crate) const CHECKER: Checker = Checker {
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
     },
     workloads: Workloads::Each,
+    occasions: Some(occasions),
     ..Checker::new(check)
 };
 
@@ -168,10 +169,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
 
         checked.add(writes.len());
-        exposed += match history.object() {
-            Object::Register => usize::from(is_last_write_exposed(operations)),
-            _ => writes.len(),
-        };
+        exposed += exposed_writes(history.object(), operations).len();
 
         for write in writes {
             let lacking = last.iter().filter(|(_, shown)| shown.lacks(write));
@@ -245,6 +243,27 @@ fn last_leader(evidence: &Evidence) -> Option<NodeId> {
     let mut leaders = leadership_intervals(evidence);
     leaders.retain(|leader| leader.touches(from, until));
     if let [only] = &leaders[..] { Some(only.node) } else { None }
+}
+
+fn occasions(evidence: &Evidence) -> Vec<Time> {
+    let mut times = Vec::new();
+    for part in evidence.by_workload().iter().filter(|part| has_final_state(&part.history)) {
+        for operations in by_key(part.history.operations()).values() {
+            times.extend(exposed_writes(part.history.object(), operations));
+        }
+    }
+    times
+}
+
+/// Returns when those writes of one key began whose loss its final reads would show.
+fn exposed_writes(object: Object, operations: &[&Operation]) -> Vec<Time> {
+    let mut times = writes(operations).into_iter().map(|(write, _)| write.invoked_at);
+    match object {
+        Object::Register => {
+            times.next_back().filter(|_| is_last_write_exposed(operations)).into_iter().collect()
+        }
+        _ => times.collect(),
+    }
 }
 
 /// Returns whether the final reads of a register would show the loss of its last write. That write must have

@@ -18,4 +18,5 @@ pub(crate) mod workload;
 
 pub use delivery::{CHECKER as DELIVERY, unordered_queue};
 pub use eventual_set::eventual_set;
+pub(crate) use observation::observable_writes;
 pub use observation::unless_unobserved;

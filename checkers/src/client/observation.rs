@@ -6,19 +6,52 @@
 //! A *read* is any operation whose reply depends on earlier ones. That includes a compare-and-set, a dequeue,
 //! and the acquisition of a lock.
 
-use evidence::history::{History, MicroOp, Op, Operation, Recorded, Reply, is_write};
-use rustc_hash::FxHashMap;
+use evidence::Evidence;
+use evidence::history::{History, MicroOp, Op, Operation, Recorded, Reply, Time, is_write};
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::finding::{Doubt, Finding, UnknownReason, Verdict};
 
-/// Makes a valid finding about consistency unknown if no read could have seen a write.
-pub fn unless_unobserved(history: &History, finding: Finding) -> Finding {
-    if finding.verdict() != Verdict::Valid || (has_read_after_write(history) && shows_a_write(history)) {
+/// Makes a valid finding about consistency unknown if no read could have seen a write. If it rests on a
+/// minority of the keys, its summary says so.
+pub fn unless_unobserved(history: &History, mut finding: Finding) -> Finding {
+    if finding.verdict() != Verdict::Valid {
+        return finding;
+    }
+    if has_read_after_write(history) && shows_a_write(history) {
+        let (dead, all) = dead_keys(history);
+        if 2 * dead > all {
+            finding.summary += &format!("; no operation succeeded on {dead} of {all} keys");
+        }
         return finding;
     }
     let text = "no read could have seen a write, so there is nothing to check; \
                 a read must succeed after a write of the same key has begun, and some write must take effect";
     finding.doubting([Doubt::new(UnknownReason::NotExercised, text)])
+}
+
+/// Returns the number of keys on which no operation has succeeded, and that of all keys.
+fn dead_keys(history: &History) -> (usize, usize) {
+    let mut has_succeeded = FxHashMap::<&str, bool>::default();
+    for operation in history.operations() {
+        for key in operation.op.keys() {
+            *has_succeeded.entry(key).or_default() |= operation.reply().is_some();
+        }
+    }
+    (has_succeeded.values().filter(|&&is_alive| !is_alive).count(), has_succeeded.len())
+}
+
+/// Returns when those writes began whose key was read afterwards.
+pub(crate) fn observable_writes(evidence: &Evidence) -> Vec<Time> {
+    let mut times = Vec::new();
+    let mut read_later = FxHashSet::default();
+    for operation in evidence.history.operations().iter().rev() {
+        if written_keys(operation).iter().any(|key| read_later.contains(key)) {
+            times.push(operation.invoked_at);
+        }
+        read_later.extend(read_keys(operation));
+    }
+    times
 }
 
 /// Whether a write was acknowledged or seen. Otherwise, a store that drops every write has the same history.

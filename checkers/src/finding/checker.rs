@@ -1,6 +1,6 @@
 //! A checker: a function from evidence to a finding, with the name and description that reports show.
 
-use evidence::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
+use evidence::history::{Completion, Event, Header, History, Op, ProcessId, Reply, Time};
 use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, gaps};
 
 use super::{Budget, Finding, UnknownReason, Verdict};
@@ -32,7 +32,12 @@ pub struct Checker {
     pub(crate) workloads: Workloads,
     pub(crate) violation_form: ViolationForm,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
+    /// Its [occasions](Self::occasions), unless it needs reads.
+    pub(crate) occasions: Option<Occasions>,
 }
+
+/// Returns the time of the write, election or fault behind each opportunity of a checker.
+pub(crate) type Occasions = fn(&Evidence) -> Vec<Time>;
 
 /// The name of a setting, and whether it is on.
 type StatedSetting = (&'static str, fn(RaftSettings) -> bool);
@@ -86,6 +91,7 @@ impl Checker {
             workloads: Workloads::Together,
             violation_form: ViolationForm::WrongResult,
             judge,
+            occasions: None,
         }
     }
 

@@ -23,8 +23,8 @@ use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use builder::FindingBuilder;
-pub(crate) use checker::Workloads;
 pub use checker::{Checker, ViolationForm};
+pub(crate) use checker::{Occasions, Workloads};
 pub use failure::{Extent, ViolationGroup, failures};
 pub(crate) use harm::DamageKind;
 pub use harm::Harm;

@@ -34,7 +34,7 @@ pub const CHECKER: Checker = Checker {
     about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
     promise: Some("a connected majority serves clients"),
     violation_form: ViolationForm::Outage,
-
+    occasions: Some(occasions),
     ..Checker::new(check)
 };
 
@@ -56,7 +56,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // in any.
     let main = &evidence.by_workload()[0];
     let mut service = Service::from_evidence(main);
-    let periods = limit.map_or(0, |limit| service.judge_majority(limit));
+    let periods = limit.map_or(0, |limit| service.judge_majority(limit).len());
     // The planned limit is a sum: the time for a failover, and allowances such as a long timeout of the
     // clients.
     let limit = limit.map(TimeLimit::total);
@@ -80,7 +80,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
     // "No outage" means something only if the run could have had one. Without such an opportunity, the
     // property is reported as not checked, and `missing` says why.
-    let failovers = failovers(&evidence.history);
+    let failovers = failovers(&evidence.history).count();
     let (opportunities, missing) = match limit {
         Err(reason) => (0, reason.to_owned()),
         Ok(_) if !main.history.operations().iter().any(is_update) => {
@@ -148,11 +148,18 @@ fn longest_failover(evidence: &Evidence) -> Option<Time> {
     longest
 }
 
-/// Counts the failovers that the nemesis has waited for: it kept a fault on the leader in force until a write
-/// succeeded.
+fn occasions(evidence: &Evidence) -> Vec<Time> {
+    let MajorityService::Required(times) = &evidence.expectations.majority_service else { return Vec::new() };
+    let mut periods = Service::from_evidence(&evidence.by_workload()[0]).judge_majority(&times.limit);
+    periods.extend(failovers(&evidence.history));
+    periods
+}
+
+/// Returns when the nemesis began to wait for a failover: it kept a fault on the leader in force until a
+/// write succeeded.
 ///
 /// Such a fault may be shorter than the limit, and its period is then not checked. It is still an opportunity
 /// for a violation, because without the write, the nemesis would have kept it beyond the limit.
-fn failovers(history: &History) -> usize {
+fn failovers(history: &History) -> impl Iterator<Item = Time> {
     script::failovers(history, true)
 }

@@ -35,6 +35,7 @@ pub const CHECKER: Checker = Checker {
     about: "no node panics, crashes, spins or exits on its own",
     violation_form: ViolationForm::Crash,
     needs_plan: false,
+    occasions: Some(|evidence| evidence.history.recorded().map(|(_, event)| event.time()).collect()),
     ..Checker::new(check)
 };
 

@@ -84,9 +84,9 @@ impl<'a> Service<'a> {
     }
 
     /// Checks whether a connected majority served clients while faults were injected. The checker `recovery`
-    /// checks the service after the heal. Returns the number of periods in which an outage would have been a
-    /// violation.
-    pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> usize {
+    /// checks the service after the heal. Returns the start of each period in which an outage would have
+    /// been a violation.
+    pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> Vec<Time> {
         let history = &self.evidence.history;
         let began = history.stage_start(RunStage::Drive).unwrap_or(0);
         let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
@@ -97,7 +97,7 @@ impl<'a> Service<'a> {
             MajorityService::NotJudged(_) => None,
         };
 
-        let mut opportunities = 0;
+        let mut opportunities = Vec::new();
         // A period that is no longer than the planned limit cannot contain a violation.
         for period in &self.health.periods(plain.unwrap_or(planned).total()) {
             // While a fault is being injected or healed, the state of nodes and links is uncertain.
@@ -139,7 +139,7 @@ impl<'a> Service<'a> {
             }
 
             if period.until - period.from > limit.total() && self.could_have_failed(&demand, &written) {
-                opportunities += 1;
+                opportunities.push(period.from);
             }
         }
         opportunities

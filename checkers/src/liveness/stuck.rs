@@ -18,11 +18,10 @@ use crate::finding::{Stall, Violation, ViolationKind};
 pub(super) fn nodes(evidence: &Evidence, limit: Time, all_write: bool) -> Vec<Violation> {
     let history = &evidence.history;
     let mut windows = without_faults(evidence);
-    windows.retain(|window| window.until - window.from > limit);
     // After a failed heal, it is not known when the fault ended.
-    if windows.is_empty()
-        || history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some())
-    {
+    let in_doubt = receipts::in_doubt_from(history);
+    windows.retain(|window| window.until <= in_doubt && window.until - window.from > limit);
+    if windows.is_empty() {
         return Vec::new();
     }
 

@@ -44,11 +44,9 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>)
         return 0;
     }
 
-    let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
     // A link or a disk that is still faulty after its heal can keep any node behind.
-    if history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some()) {
-        return 0;
-    }
+    let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
+    let healed = healed.min(receipts::in_doubt_from(history));
 
     let limit = limit(evidence);
     let mut periods = Health::from_evidence(evidence).periods(limit);

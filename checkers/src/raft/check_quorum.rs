@@ -26,6 +26,7 @@ pub(crate) const CHECKER: Checker = Checker {
     needs: &[Observable::Leader],
     needs_times: true,
     setting: Some(("check_quorum", |raft| raft.check_quorum)),
+    occasions: Some(|evidence| Conditions::new(evidence).as_ref().map(occasions).unwrap_or_default()),
     ..Checker::new(check)
 };
 
@@ -69,15 +70,19 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
     let leaders = run.events().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
-    // A leader that has stepped down has kept the promise, even if it was cut off for less than the limit.
-    let step_downs = run.events().tenures.iter().filter(|tenure| has_stepped_down(run, tenure)).count();
-    let opportunities = step_downs + usize::from(run.isolates_leader(limit(run)));
     let missing = format!("no otherwise healthy leader was cut off for {}", seconds(limit(run)));
     violations
-        .finding(Opportunities::new(opportunities, &missing), valid)
+        .finding(Opportunities::new(occasions(run).len(), &missing), valid)
         .with_checked("leaders", leaders)
         .with_limit(limit(run))
         .skipped_if(fixed_voters(evidence).1 == 0, NOT_FIXED)
+}
+
+/// Returns when leaders were cut off for longer than the limit. One that has stepped down earlier has kept
+/// the promise too.
+fn occasions(run: &Conditions<'_>) -> Vec<Time> {
+    let stepped_down = run.events().tenures.iter().filter(|tenure| has_stepped_down(run, tenure));
+    stepped_down.map(Tenure::until).chain(run.isolations_of_leaders(limit(run))).collect()
 }
 
 /// Returns the time within which a leader without a majority must step down.

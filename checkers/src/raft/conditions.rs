@@ -74,10 +74,11 @@ impl<'a> Conditions<'a> {
         self.evidence.expectations.tolerance < Tolerance::Load
     }
 
-    /// Returns whether faults separated a leader without other faults from the majority for longer than
-    /// `length`.
-    pub(super) fn isolates_leader(&self, length: Time) -> bool {
-        self.health.periods(length).iter().any(|period| {
+    /// Returns the times at which faults separated a leader without other faults from the majority for
+    /// longer than `length`.
+    pub(super) fn isolations_of_leaders(&self, length: Time) -> Vec<Time> {
+        let mut periods = self.health.periods(length);
+        periods.retain(|period| {
             // The injection of a fault ends shortly after it has begun to act.
             let from = period.from.saturating_sub(self.election);
             let until = period.from;
@@ -93,7 +94,8 @@ impl<'a> Conditions<'a> {
                         .any(|acting| acting.impact.slow.iter().any(|&(_, to)| to == leader))
             });
             running.any(|leader| period.lacks_majority(leader))
-        })
+        });
+        periods.iter().map(|period| period.from).collect()
     }
 
     /// Returns how many leaders kept their role for longer than `length` of a period in which they had no

@@ -90,7 +90,7 @@ fn last_change(
     let changes_it = |effect: &FaultEffect| effect.removed.contains(&node) || effect.arrived.contains(&node);
     let mut removals = faults.iter().filter(|fault| changes_it(&fault.effect) && fault.began <= healed_at);
     let removal = removals.next_back().filter(|last| last.effect.removed.contains(&node))?;
-    let removed_at = removal.removed_at()?;
+    let removed_at = removal.removed_at().filter(|_| removal.is_known_until(Time::MAX))?;
 
     // A request for an earlier change can still be on its way if it was sent to a leader that was replaced.
     let leaders = leadership_intervals(evidence);

@@ -73,7 +73,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .finding(Opportunities::new(reads, "no node recorded a read"), valid)
         .with_checked("reads", reads)
         .skipped_if(
-            !run.isolates_leader(run.slack),
+            run.isolations_of_leaders(run.slack).is_empty(),
             &format!("no otherwise healthy leader was cut off for {}", seconds(run.slack)),
         )
 }

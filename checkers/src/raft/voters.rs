@@ -65,8 +65,12 @@ pub(super) fn electorates(evidence: &Evidence) -> impl Fn(Time, Time) -> Option<
     let mut removals = disturbances(evidence);
     removals.retain(|fault| !fault.effect.removed.is_empty());
     move |began, won| {
-        let committed = removals.iter().filter(|fault| fault.removed_at().is_some_and(|at| at <= began));
-        let settled = |fault: &Disturbance| fault.removed_at().filter(|_| !fault.effect.arrived.is_empty());
+        let committed = removals
+            .iter()
+            .filter(|fault| fault.is_known_until(began) && fault.removed_at().is_some_and(|at| at <= began));
+        let settled = |fault: &Disturbance| {
+            fault.removed_at().filter(|_| !fault.effect.arrived.is_empty() && fault.is_known_until(began))
+        };
         let since = committed.map(|fault| settled(fault).unwrap_or(fault.began)).max().unwrap_or(0);
         let may_matter = |fault: &&Disturbance| fault.touches(since, won);
         let possible =

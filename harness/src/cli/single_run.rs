@@ -1,6 +1,7 @@
 //! One run in this process, from its sandbox to its verdict: for `harness test`, or as the child of a series.
 
 use checkers::Verdict;
+use evidence::history::RunStage;
 use sandbox::net::Sandbox;
 use systems::error::{Error, Result};
 
@@ -64,6 +65,8 @@ impl<'a> SingleRun<'a> {
         let symptom = judgement.diagnosis().map(checkers::Diagnosis::heading);
         tracing::info!(verdict = %judgement.verdict, symptom, "judged");
         run::warn(appendix::append(&self.directory, &record.evidence, &judgement.findings));
+        let is_due_to_stepping = self.plan.expectations.boot_obstacle.is_some()
+            && record.evidence.history.stage_start(RunStage::Drive).is_none();
         match (judgement.verdict, error) {
             // The recorded events prove a violation, whatever went wrong afterwards.
             (Verdict::Invalid, Some(Error { message, help, .. })) => {
@@ -72,7 +75,9 @@ impl<'a> SingleRun<'a> {
                     print_labelled("", line);
                 }
             }
-            (_, Some(error)) if judgement.shortage().is_some() => event::warn(error.message),
+            (_, Some(error)) if judgement.shortage().is_some() || is_due_to_stepping => {
+                event::warn(error.message);
+            }
             (_, Some(error)) => return Err(error),
             (Verdict::Valid, None) => {
                 run::warn(run::remove_unneeded_files(&self.directory, self.plan, keeps_files));

@@ -47,7 +47,7 @@ pub(super) struct NightlyArgs {
 
 #[derive(clap::Args)]
 struct CommonArgs {
-    /// Run only these entries; `etcd-*` selects all that begin with `etcd-`
+    /// Run only these entries, or the tests of these promises; `etcd-*` selects all that begin with `etcd-`
     #[arg(value_name = "ENTRY", value_parser = NonEmptyStringValueParser::new())]
     entries: Vec<String>,
     /// List the cases with their options and expectations, and exit
@@ -119,6 +119,7 @@ impl CommonArgs {
         let mut suite = Suite::find_entries(name, &self.entries)?;
         suite.vary(&self.vary);
         suite.set_options(&self.given());
+        crate::series::complete_samples(&mut suite)?;
         Ok(suite)
     }
 

@@ -64,10 +64,14 @@ impl TestArgs {
             plan = planner.plan(seed)?;
         }
 
-        // The built-in systems are known to boot when they are stepped. JSON describes only the record.
-        let doubts_boot = plan.stepped && !plan.system().is_built_in && !self.series.json;
+        // The built-in systems are known to boot when they are stepped.
+        let series = &self.series;
+        let flags =
+            [("--json", series.json), ("--verbose", series.verbose), ("--keep-files", series.keep_files)];
+        let flags = flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)).collect();
+        let doubts_boot = plan.stepped && !plan.system().is_built_in;
         let boot =
-            doubts_boot.then(|| SteppedBoot::new(&planner, &self.series.locations.results)).transpose()?;
+            doubts_boot.then(|| SteppedBoot::new(&planner, &series.locations.results, flags)).transpose()?;
         self.run_plan(&planner.base.admit(plan)?, boot.as_ref())
     }
 
@@ -102,7 +106,9 @@ impl TestArgs {
         }
 
         let text = self.outcome(&judgement, &run.directory, plan);
-        match boot.and_then(|boot| boot.withhold(judgement.verdict, &record.evidence.history, &text)) {
+        match boot.and_then(|boot| {
+            boot.withhold(judgement.verdict, &record.evidence.history, &run.directory, &text)
+        }) {
             Some(status) => Ok(status),
             None => super::conclude(judgement.verdict, super::print(&text)),
         }

@@ -43,8 +43,14 @@ pub(crate) fn failures<'a>(
     new: impl Iterator<Item = &'a Occurrence>,
     tonight: &str,
 ) -> Vec<Failure> {
-    let mut all: Vec<_> = earlier.map(|occurrence| (occurrence.clone(), Origin::Earlier)).collect();
-    all.extend(new.map(|occurrence| (occurrence.clone(), Origin::New)));
+    let mut recorded: Vec<_> = earlier.map(|occurrence| (occurrence, Origin::Earlier)).collect();
+    recorded.extend(new.map(|occurrence| (occurrence, Origin::New)));
+
+    let mut all = Vec::new();
+    for &(occurrence, origin) in &recorded {
+        let left = occurrence.beside(recorded.iter().map(|&(other, _)| other), saved, tonight);
+        all.extend((!left.is_explained).then_some((left, origin)));
+    }
     take_closed_names(&mut all, &saved.closed());
 
     let mut parts = Vec::new();
@@ -183,7 +189,7 @@ fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
     (
         // A test tells the clearest story. But it can join the return of a closed failure, and not the
         // other way round.
-        (occurrence.lead().regression.is_none(), occurrence.test().is_none()),
+        (occurrence.lead().regression.is_none(), occurrence.is_shared, occurrence.test().is_none()),
         // Its cause is known best.
         (!occurrence.is_shrunk(), untested),
         // Others can join it, because it fixes few settings.
@@ -304,7 +310,8 @@ impl Group {
             occurrence.test().is_none() || !occurrence.lead().symptom.is_same_damage(&symptom)
         };
         self.new.sort_by_key(|occurrence| {
-            (is_unfit(occurrence), occurrence.is_surplus, occurrence.is_cut_short, occurrence.complexity())
+            let flaws = (occurrence.is_shared, occurrence.is_surplus, occurrence.is_cut_short);
+            (is_unfit(occurrence), flaws, occurrence.complexity())
         });
 
         if let Some(simplest) = self.new.first().filter(|simplest| !is_unfit(simplest)) {

@@ -44,6 +44,7 @@ mod rate;
 mod regression;
 mod reproduction;
 mod saved;
+mod shared;
 mod signature;
 mod status;
 mod symptom;

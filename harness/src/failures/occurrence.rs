@@ -51,9 +51,15 @@ pub(crate) struct Occurrence {
     /// example.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_cut_short: bool,
-    /// Whether several tests have shared its run. The test of its case then does not fail alone.
+    /// Whether several tests have [shared](super::shared) its run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
+    /// The cases in which its violations were [proven](SavedViolation::proven_in), until all have run alone.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaits: BTreeSet<String>,
+    /// Whether their lone runs have shown all its violations, so that it belongs to no failure.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_explained: bool,
     /// Whether its night had kept enough runs of its failure, and has deleted this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_surplus: bool,
@@ -124,6 +130,9 @@ pub(crate) struct SavedViolation {
     /// What the description must state if the system is correct.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// In a shared run, the case whose test was running when it first showed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proven_in: Option<String>,
     /// Whether it began only in the ending, and not in the situation that the scenario stages.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_ending: bool,
@@ -178,6 +187,11 @@ impl Occurrence {
     /// The test that its run has performed, such as `raft/one-vote`.
     pub(crate) fn test(&self) -> Option<&str> {
         self.settings.iter().find_map(|setting| setting.strip_prefix(TEST_SETTING))
+    }
+
+    /// Whether the test of this case has had it. A calibration or a replay may only borrow the case.
+    pub(crate) fn is_of_test_in(&self, case: &str) -> bool {
+        self.case == case && self.test().is_some() && self.source != RunPurpose::Calibration
     }
 
     /// Its kinds of violation in words, the most harmful first.
@@ -283,6 +297,7 @@ impl Occurrence {
         };
         (&self.system, &self.fixed, self.test()) == (&other.system, &other.fixed, other.test())
             && self.despite.is_superset(&other.despite)
+            && !self.is_explained
             && other.violations.iter().all(|dropped| self.violations.iter().any(|kept| covers(kept, dropped)))
     }
 

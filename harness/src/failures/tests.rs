@@ -364,3 +364,45 @@ fn a_calibration_stands_for_its_case_only_if_no_other_run_has_the_failure() {
         assert_eq!(failure.occurrences_in_cases().map(|it| &it.case).collect::<Vec<_>>(), [case]);
     }
 }
+
+/// An occurrence of the test in the case `a`; if that has `shared` a cluster, one that awaits its lone run.
+fn of_test(night: &str, symptoms: &[&str], is_shared: bool) -> Occurrence {
+    let test = if is_shared { "test=shared/mine/a" } else { "test=mine/a" };
+    let mut found = occurrence(night, symptoms, &["kill"]);
+    found.violations.iter_mut().for_each(|violation| violation.proven_in = is_shared.then(|| "a".to_owned()));
+    Occurrence {
+        id: format!("{test} {symptoms:?}"),
+        settings: [test.to_owned()].into(),
+        is_shared,
+        awaits: is_shared.then(|| "a".to_owned()).into_iter().collect(),
+        ..found
+    }
+}
+
+#[test]
+fn a_shared_run_keeps_each_violation_that_no_lone_run_has_shown() {
+    let alone = of_test(TONIGHT, &["lost-write"], false);
+    let kinds = |saved: &Saved, shared: &[&str], alone: &Occurrence| {
+        let all = [of_test(TONIGHT, shared, true), alone.clone()];
+        let text = |failure: &Failure| {
+            let kinds: Vec<_> = failure.example.symptoms().iter().map(ToString::to_string).collect();
+            format!("{} {} in {}", failure.state, kinds.join("+"), failure.new.len())
+        };
+        failures(saved, [].iter(), all.iter(), TONIGHT).iter().map(text).collect::<Vec<_>>().join(", ")
+    };
+
+    let (none, known) = (Saved::default(), accepted(&alone));
+    assert_eq!(kinds(&none, &["stale-read-or-lost-write"], &alone), "open lost-write in 1");
+    assert_eq!(kinds(&known, &["lost-write"], &alone), "accepted lost-write in 1");
+    assert_eq!(kinds(&none, &["lost-write", "aborted-read"], &alone), "open aborted-read+lost-write in 2");
+    assert_eq!(
+        kinds(&known, &["lost-write", "aborted-read"], &alone),
+        "open aborted-read in 1, accepted lost-write in 1"
+    );
+
+    // Neither an earlier night nor another test stands in for the lone run.
+    for other in [of_test("2027-01-04", &["lost-write"], false), Occurrence { case: "b".to_owned(), ..alone }]
+    {
+        assert_eq!(kinds(&known, &["lost-write"], &other), "open lost-write in 1, accepted lost-write in 1");
+    }
+}

@@ -53,10 +53,13 @@ fn forget_at(script: &mut Script, crash: usize) -> Result<()> {
     let start = lines.rfind(|line| line.end <= crash && script.steps[line.clone()].iter().any(is_start));
     let start = start.map_or(0, |line| line.end);
 
+    // A target such as `leader` may stand for another node by the time of the crash. So all nodes are
+    // prepared to forget, and only those do that crash.
+    let prepared = if matches!(target, Target::Nodes(_)) { target } else { Target::All };
     let amnesia = if *fault == POWER_LOSS {
-        injection(&LOST_WRITE, &[("power", "kept")], target)?
+        injection(&LOST_WRITE, &[("power", "kept")], prepared)?
     } else {
-        injection(&ROLLBACK, &[], target)?
+        injection(&ROLLBACK, &[("only", "down")], prepared)?
     };
     script.insert(start, vec![amnesia]);
 
@@ -75,7 +78,7 @@ fn forget_at(script: &mut Script, crash: usize) -> Result<()> {
 /// Slows the clock of the leader down at this position, in place of the script's own clock faults. Any
 /// earlier, its heartbeats would be too rare for its followers.
 fn slow_down_at(script: &mut Script, position: usize, rate_percent: u64) -> Result<()> {
-    let settings = [("clock", "monotonic"), ("rate_percent", &*rate_percent.to_string())];
+    let settings = [("clock", "both"), ("rate_percent", &*rate_percent.to_string())];
     script.insert(position, vec![injection(&CLOCK_RATE, &settings, Target::Leader)?]);
 
     let is_skew =

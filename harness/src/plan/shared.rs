@@ -3,9 +3,12 @@
 //! Each test keeps the scripts that its own seed has drawn. The joint plan expects nothing of them, because a
 //! step that fails must spoil only its own test.
 
+use evidence::history::script::ScriptEvent;
+use evidence::history::{History, Time};
 use evidence::text::joined;
 use nemesis::faults::Needs;
 use nemesis::script::{Condition, Instruction, Script};
+use serde::{Deserialize, Serialize};
 
 use super::{FaultSource, Plan, Planner};
 use crate::spec::left_out::LeftOut;
@@ -13,10 +16,35 @@ use crate::spec::left_out::LeftOut;
 /// The name of the script between two tests.
 const BETWEEN_TESTS: &str = "between-tests";
 
+/// What precedes the name of a test in the failures of a shared run. So the acceptance of a failure that the
+/// test has alone does not cover them.
+pub(crate) const SHARED_TEST: &str = "shared/";
+
+/// One of the tests of a shared run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sharer {
+    /// The name of its case.
+    pub case: String,
+    /// Its name in any suite, such as `raft/one-vote`.
+    pub test: String,
+}
+
 impl Plan {
-    /// Whether it [joins](Planner::join) several tests.
+    /// Whether it [joins](Planner::join) several tests, or reproduces the failure of such a run.
     pub(crate) fn is_shared(&self) -> bool {
-        self.schedule.0.iter().any(|script| script.name == BETWEEN_TESTS)
+        !self.sharers.is_empty() || self.test.as_ref().is_some_and(|test| test.starts_with(SHARED_TEST))
+    }
+
+    /// The tests of a shared run that had begun by this time. The first counts even if the boot has failed.
+    pub(crate) fn sharers_until(&self, history: &History, time: Time) -> &[Sharer] {
+        let until_then = history.script().iter().filter(|entry| entry.time <= time);
+        let names = until_then.filter_map(|entry| match &entry.event {
+            ScriptEvent::Script(start) => Some(&start.name),
+            _ => None,
+        });
+        // The script between two tests belongs to the earlier one.
+        let ended = names.rev().skip(1).filter(|name| *name == BETWEEN_TESTS).count();
+        &self.sharers[..self.sharers.len().min(ended + 1)]
     }
 }
 
@@ -49,6 +77,7 @@ impl Planner {
 
         joint.schedule.0.clear();
         for (position, plan) in plans.iter().enumerate() {
+            joint.sharers.push(Sharer { case: plan.case.clone()?, test: plan.test.clone()? });
             if position > 0 {
                 // Only the first script can keep a node from the boot.
                 if plan.schedule.late_founder().is_some() {

@@ -338,6 +338,7 @@ fn injected(judgement: &Judgement, is_interrupted: bool) -> Vec<String> {
         let others = [
             (if has_ended_early { 0 } else { fault.skipped }, "skipped"),
             (fault.indeterminate, "unconfirmed"),
+            (fault.idle, "met no I/O"),
         ];
         let others = others.into_iter().filter(|(count, _)| *count > 0);
         let others = others.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ");

@@ -20,7 +20,7 @@ use systems::program::sha256_of;
 
 use super::scenario::{Candidate, FailedSteps};
 use crate::failures::{FaultNames, Occurrence, SavedViolation, SymptomKey};
-use crate::plan::Plan;
+use crate::plan::{Plan, SHARED_TEST, Sharer};
 use crate::results::argument::Record;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::{RunDir, date};
@@ -88,7 +88,12 @@ impl RunOccurrence {
         for mut symptoms in consequence_groups(findings) {
             symptoms.retain(|observed| counts(&observed.symptom));
             let Some(Sighting { symptom, period, .. }) = symptoms.first().cloned() else { continue };
-            let violations = violations(symptoms, evidence, &backgrounds);
+            let mut violations = violations(symptoms.clone(), evidence, &backgrounds);
+            for violation in &mut violations {
+                violation.proven_in =
+                    sharer_of(&violation.symptom, &symptoms, recorded, evidence).map(|own| own.case.clone());
+            }
+            let sharer = sharer_of(&violations[0].symptom, &symptoms, recorded, evidence);
 
             // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as
             // for a lost write. Any fault before `proof` may be a cause. The likely ones are those from the
@@ -106,7 +111,11 @@ impl RunOccurrence {
                 faults.clone_from(&violations[0].faults);
             }
 
-            let plan = targeted(recorded, evidence, injection);
+            let mut plan = targeted(recorded, evidence, injection);
+            if let Some(sharer) = sharer {
+                plan.test = Some(format!("{SHARED_TEST}{}", sharer.test));
+                plan.sharers.clear();
+            }
             let mut candidate = Candidate::new(&plan, symptom.is_assertion());
             // A search goes on if a step fails, and with its settings, that step may never succeed.
             if !plan.expectations.every_step {
@@ -115,6 +124,9 @@ impl RunOccurrence {
             all.push(Self {
                 occurrence: Occurrence {
                     combinations,
+                    case: sharer.map(|sharer| sharer.case.clone()).unwrap_or_default(),
+                    is_shared: plan.is_shared(),
+                    awaits: violations.iter().filter_map(|violation| violation.proven_in.clone()).collect(),
                     ..occurrence(&plan, &source, violations, faults, &candidate)
                 },
                 injection,
@@ -126,6 +138,20 @@ impl RunOccurrence {
         }
         Ok(all)
     }
+}
+
+/// Returns the test of a shared run during which this damage has first shown. The final reads prove a lost
+/// write only after the last test, but the reads after each test notice it.
+fn sharer_of<'a>(
+    symptom: &SymptomKey,
+    sightings: &[Sighting],
+    plan: &'a Plan,
+    evidence: &Evidence,
+) -> Option<&'a Sharer> {
+    let alike =
+        sightings.iter().filter(|other| symptom.is_same_damage(&SymptomKey::from_symptom(&other.symptom)));
+    let first = alike.filter_map(|other| other.period).map(|(_, proof)| proof).min();
+    plan.sharers_until(&evidence.history, first.unwrap_or(Time::MAX)).last()
 }
 
 /// Returns the occurrences of a run that has ended with an error, and so has no verdict. `plan` serves if it

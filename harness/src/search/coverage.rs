@@ -42,7 +42,7 @@ impl CoverageGoal {
     fn is_installed(&self, receipts: &[Injected<'_>]) -> bool {
         let mut installed = BTreeSet::new();
         for &Injected { nth, receipt, .. } in receipts {
-            if receipt.outcome == Outcome::Installed {
+            if receipt.outcome == Outcome::Installed && !receipt.is_idle() {
                 installed.insert(nth);
             }
         }

@@ -64,7 +64,7 @@ use crate::search::Coverage;
 use engine::{Attempt, Series};
 pub(crate) use engine::{NightlyOptions, SeriesOptions, possible_promises, specifications};
 pub(crate) use journal::Shard;
-pub(crate) use kinds::{DECISIVE, PromiseState};
+pub(crate) use kinds::{DECISIVE, PromiseState, complete_samples};
 use night::NightlyState;
 pub(crate) use report::{ComparedSides, SeriesOutput, write as write_report};
 use suite::Suite;

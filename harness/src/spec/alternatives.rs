@@ -89,7 +89,6 @@ impl Alternatives {
                 "`alternatives` has no combination: a list is empty, or `not-with` excludes all".to_owned()
             );
         }
-        all[0].is_in_sample = self.alternatives.is_empty();
         draw_sample(&mut all);
         for name in &self.always_run {
             let named = all.iter_mut().find(|combination| combination.name() == *name);
@@ -117,36 +116,50 @@ impl Alternatives {
     }
 }
 
-/// Marks combinations until each pair of values has occurred. It always takes one with the most new pairs,
-/// and among those, one with the rarest values, so that all values get about the same share. A value also
-/// pairs with itself, which covers a test with a single list.
+/// Marks combinations until each pair of values has occurred.
 fn draw_sample(all: &mut [Combination<'_>]) {
+    let names: Vec<_> = all.iter().map(Combination::name).collect();
+    for may_extend in [false, true] {
+        let fits = |combination: &Combination<'_>| {
+            may_extend || !combination.values().any(|value| value.extends_sample)
+        };
+        let candidates = names.iter().zip(&mut *all).filter(|(_, combination)| fits(combination));
+        cover_pairs(candidates.map(|(name, combination)| (&**name, &mut combination.is_in_sample)).collect());
+    }
+}
+
+/// Chooses further combinations, until the chosen ones have each pair of values that any of them has. Each
+/// comes with its name, and with whether it is chosen.
+///
+/// It always takes one with the most new pairs, and among those, one with the rarest values, so that all
+/// values get about the same share. A value also pairs with itself, which covers a test with a single list.
+pub(crate) fn cover_pairs(mut combinations: Vec<(&str, &mut bool)>) {
     let mut numbers = BTreeMap::new();
     let mut pairs = Vec::new();
-    for Combination { values, .. } in all.iter() {
+    for (name, _) in &combinations {
         let mut own = Vec::new();
-        for (position, (one, _)) in values.iter().enumerate() {
-            for (other, _) in &values[position..] {
+        for (position, one) in name.split('+').enumerate() {
+            for other in name.split('+').skip(position) {
                 let next = numbers.len();
-                own.push(*numbers.entry((*one, *other)).or_insert(next));
+                own.push(*numbers.entry((one, other)).or_insert(next));
             }
         }
         pairs.push(own);
     }
 
     let mut times = vec![0_usize; numbers.len()];
-    let without_extensions = (0..all.len()).filter(|&it| !all[it].values().any(|value| value.extends_sample));
-    for candidates in [without_extensions.collect(), Vec::from_iter(0..all.len())] {
-        loop {
-            let merit = |position: usize| {
-                let own = pairs[position].iter().map(|&pair| times[pair]);
-                (own.clone().filter(|&earlier| earlier == 0).count(), Reverse(own.sum::<usize>()))
-            };
-            let best = candidates.iter().copied().rev().max_by_key(|&position| merit(position));
-            let Some(best) = best.filter(|&best| merit(best).0 > 0) else { break };
-            all[best].is_in_sample = true;
-            pairs[best].iter().for_each(|&pair| times[pair] += 1);
-        }
+    for (own, _) in pairs.iter().zip(&combinations).filter(|(_, (_, is_chosen))| **is_chosen) {
+        own.iter().for_each(|&pair| times[pair] += 1);
+    }
+    loop {
+        let merit = |position: usize| {
+            let own = pairs[position].iter().map(|&pair| times[pair]);
+            (own.clone().filter(|&earlier| earlier == 0).count(), Reverse(own.sum::<usize>()))
+        };
+        let best = (0..pairs.len()).rev().max_by_key(|&position| merit(position));
+        let Some(best) = best.filter(|&best| merit(best).0 > 0) else { break };
+        *combinations[best].1 = true;
+        pairs[best].iter().for_each(|&pair| times[pair] += 1);
     }
 }
 

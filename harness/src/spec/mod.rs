@@ -16,7 +16,7 @@ use systems::error::{Error, Result};
 use systems::parameters::Assignments;
 use systems::{Reads, Settings, System};
 
-mod alternatives;
+pub(crate) mod alternatives;
 pub(crate) mod faults;
 mod kind;
 pub mod left_out;

@@ -1,11 +1,20 @@
 //! The promises of a Raft store, in the words of its users. Each built-in test belongs to one.
 
-use checkers::finding::ViolationKind;
 use serde::{Deserialize, Serialize};
 
 /// A promise. Files and acceptances have its short name, such as `one-leader`.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::EnumString,
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -28,6 +37,11 @@ pub enum Promise {
 }
 
 impl Promise {
+    /// Its short name.
+    pub(crate) fn name(self) -> &'static str {
+        self.into()
+    }
+
     /// What a report calls it.
     pub fn statement(self) -> &'static str {
         match self {
@@ -45,18 +59,6 @@ impl Promise {
             Self::NoDisruption => "PreVote keeps a returning node from deposing the leader",
             Self::NoStandstill => "PreVote prevents no needed election",
             Self::StepDown => "a leader lasts as long as its majority",
-        }
-    }
-
-    /// Whether such a violation breaks it in any situation. Most promises name a situation, such as a crash,
-    /// so only their own tests can break them.
-    pub(crate) fn rules_out(self, kind: ViolationKind) -> bool {
-        match kind {
-            ViolationKind::TwoLeadersInOneTerm => self == Self::OneLeader,
-            ViolationKind::StaleRead => self == Self::FreshReads,
-            ViolationKind::DifferentStatesAfterTheSameIndex
-            | ViolationKind::DifferentEntriesAppliedAtTheSameIndex => self == Self::SameLogs,
-            _ => false,
         }
     }
 

@@ -28,7 +28,7 @@ pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> =
 
 /// The steps of the built-in tests.
 static TESTS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    let tests = test_file::built_in_names().filter_map(|name| TestFile::built_in(name, Wanted::SAMPLE));
+    let tests = test_file::built_in_names().filter_map(|name| TestFile::built_in(name, Wanted::Sample));
     tests.flatten().filter_map(|test| test.steps).collect()
 });
 

@@ -141,7 +141,7 @@ pub struct TestFile {
     pub name: String,
     /// The names of its values, if its file has alternatives.
     pub combination: Option<String>,
-    /// Whether a suite runs it without being asked for its combination.
+    /// Whether a suite runs it on any store, without being asked for its combination.
     pub(crate) is_in_sample: bool,
     /// Its rule, and those of `[[also]]`, which the same runs decide.
     pub rules: Vec<Rule>,
@@ -160,25 +160,29 @@ pub struct TestFile {
 pub enum Wanted<'a> {
     /// Every one.
     All,
-    /// Those that a suite runs by default, and those that these [names](is_selected) with a slash select.
-    SampleAnd(&'a [String]),
+    /// Those of the sample for a store with all features.
+    Sample,
+    /// Every one if these names of a command line may select the file, and otherwise its sample. Parsing
+    /// hundreds of combinations takes time.
+    AllIfSelected(&'a [String]),
     /// The one with this name.
     Named(&'a str),
 }
 
 impl Wanted<'_> {
-    /// Those that a suite runs by default.
-    pub const SAMPLE: Self = Self::SampleAnd(&[]);
-
     /// Whether it includes a combination of the file with this name.
     pub(crate) fn includes(self, file: &str, values: &str, is_in_sample: bool) -> bool {
+        let may_select = |name: &String| {
+            name.contains(['/', '*'])
+                || name == values
+                || name.parse::<Promise>().is_ok()
+                || is_selected(file, name)
+        };
         match self {
             Self::All => true,
+            Self::Sample => is_in_sample,
+            Self::AllIfSelected(names) => is_in_sample || names.is_empty() || names.iter().any(may_select),
             Self::Named(name) => values == name,
-            Self::SampleAnd(names) => {
-                let entry = format!("{}/{values}", file.split_once('/').map_or(file, |(_, short)| short));
-                is_in_sample || names.iter().any(|name| name.contains('/') && is_selected(&entry, name))
-            }
         }
     }
 }

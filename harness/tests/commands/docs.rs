@@ -283,7 +283,7 @@ fn tests_of_raft() -> String {
     let order = index["order"].as_array().expect("a list");
     let of_raft = built_in_names().filter(|name| name.starts_with("raft/"));
     let mut files: Vec<_> =
-        of_raft.filter_map(|name| TestFile::built_in(name, Wanted::SAMPLE)?.into_iter().next()).collect();
+        of_raft.filter_map(|name| TestFile::built_in(name, Wanted::Sample)?.into_iter().next()).collect();
     files.sort_by_key(|test| order.iter().position(|name| name == test.short_name()).unwrap_or(order.len()));
 
     let mut rows = Vec::new();

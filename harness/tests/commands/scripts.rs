@@ -124,3 +124,29 @@ fn a_failed_probe_is_noise_unless_its_node_has_filled_the_disk_and_excuses_no_lo
         assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], reason);
     }
 }
+
+#[apply(case)]
+fn a_heal_that_fails_excuses_no_earlier_outage() {
+    let checkout = Checkout::new();
+    checkout.write_steps(4, "remove-member follower; until injected; wait 1; kill leader; wait 15; heal");
+    checkout.simulate(0, "--rate 20 --scenario steps.toml");
+
+    // No write succeeds after the kill, and then the removed node does not return.
+    let mut lines = checkout.read_json_lines("results/latest/history.jsonl");
+    let time_of = |fault: &str, action: &str| {
+        let event = lines.iter().find(|event| event["fault"] == fault && event["action"] == action);
+        event.and_then(|event| event["time"].as_u64()).expect("the run has this event")
+    };
+    let outage = time_of("kill", "inject")..time_of("kill", "heal");
+    for event in &mut lines {
+        if event["type"] == "ok" && event["time"].as_u64().is_some_and(|time| outage.contains(&time)) {
+            *event = json!({ "time": event["time"], "type": "fail", "process": event["process"], "reason": "lost" });
+        } else if event["fault"] == "remove-member" && event["action"] == "heal" {
+            event["receipt"] = json!({ "outcome": "indeterminate", "evidence": [] });
+        }
+    }
+    let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    checkout.write("results/latest/history.jsonl", &text);
+    checkout.run(1, "check results/latest");
+    checkout.assert_verdicts("invalid", &["availability"]);
+}

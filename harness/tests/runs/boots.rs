@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{STEPPED_ALONE, assert_contains, with_store, with_toy};
+use crate::support::{STEPPED_ALONE, assert_contains, with_store, with_toy, with_toy_on_disk};
 
 const STORE: &str = "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20";
 
@@ -48,7 +48,7 @@ if not os.path.exists('id'):
     os.rename('{written}', 'id')
 assert open('id').read() == 'mine'"
         );
-        let checkout = with_toy(MEMBERS, &script);
+        let checkout = with_toy_on_disk(MEMBERS, &script);
         checkout.write_steps(3,
             "kill:before=boot n3; disk-crash:operation=write:nth=1:unsynced=kept n3; heal 1; until injected within 20; heal; wait 1",
         );
@@ -65,8 +65,8 @@ fn a_disk_fault_can_wait_for_a_founder_that_has_written_nothing_yet() {
     require(Needs::Disks);
     require(Needs::Steps);
     for (directory, status) in [(".", 0), ("{sys.argv[1]}", 2)] {
-        let checkout =
-            with_toy(MEMBERS, &format!("with open(f'{directory}/id', 'w') as file: file.write('mine')"));
+        let script = format!("os.chdir(f'{directory}')\nwith open('id', 'w') as file: file.write('mine')");
+        let checkout = with_toy_on_disk(MEMBERS, &script);
         checkout.write_steps(3, "kill:before=boot n3; slow-fsync n3; until injected; heal 1; wait 1");
         let text = checkout.run(status, &format!("{TEST} --mode stepped"));
         assert_eq!(text.contains("n3 stores nothing"), status == 2, "{text}");

@@ -3,12 +3,12 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, STEPPED_ALONE, run_command, with_toy};
+use crate::support::{Checkout, STEPPED_ALONE, assert_contains, run_command, with_toy, with_toy_on_disk};
 
 #[apply(case)]
 fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget() {
     require(Needs::Disks);
-    let checkout = with_toy("settings.election_ms = 2000", "time.sleep(1.5)");
+    let checkout = with_toy_on_disk("settings.election_ms = 2000", "time.sleep(1.5)");
     let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 1s");
     assert!(text.contains("stopped") && text.contains("no failure in 0 runs"), "{text}");
     run_command(0, checkout.program("grep", "-rq").args(["\"measures_disks\": true", "results"]));
@@ -98,6 +98,10 @@ if uptime() - began < 3.9: print('panic: no entropy', file=sys.stderr); os.abort
     let checkout = with_toy("", script);
     let text = checkout.run(2, STEPPED_ALONE);
     assert!(text.contains("it boots only in real time") && text.contains("no entropy"), "{text}");
+    checkout.run(2, &format!("{STEPPED_ALONE} --json"));
+    for record in ["results/latest", "results/latest/history.jsonl"] {
+        assert_contains(&checkout.run(2, &format!("check {record}")), &["it boots only in real time"]);
+    }
 
     let text = checkout.output("test --system mine.toml --nodes 1 --budget 1s --jobs 1");
     assert!(text.contains("it boots only in real time") && !text.contains("INVALID"), "{text}");

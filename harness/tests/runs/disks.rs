@@ -6,7 +6,7 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, QUICK, assert_contains, with_toy};
+use crate::support::{Checkout, QUICK, assert_contains, with_subclass, with_toy, with_toy_on_disk};
 
 const TEST: &str = "test --system mine.toml --mode stepped --seed 1 --rate 20 --scenario ./steps.toml";
 const POWER_LOSS: &str = "until 30 answers; power-loss all; until injected";
@@ -77,7 +77,7 @@ fn a_crash_at_a_restart_hits_the_node_and_not_the_files_of_its_description() {
 assert open('given').read() == 'text'
 for name in 'own', 'given':
     with open(name, 'w') as file: file.write('mine'); file.flush(); os.fsync(file.fileno())";
-    let checkout = with_toy("node.files.'{data}/given' = 'text'", script);
+    let checkout = with_toy_on_disk("node.files.'{data}/given' = 'text'", script);
     checkout.write_steps(3,
         "power-loss n3; until injected; disk-crash:operation=any:nth=1 n3; heal 1; until injected; heal; wait 1",
     );
@@ -92,7 +92,7 @@ fn a_flipped_bit_hits_the_records_of_a_log_and_neither_its_last_ones_nor_the_zer
     let script = "
 if not os.path.exists('log'):
     with open('log', 'wb') as file: file.seek(1 << 23); file.write(b'x' * 501 + bytes(1 << 20))";
-    let checkout = with_toy("", script);
+    let checkout = with_toy_on_disk("", script);
     checkout.write_steps(
         3,
         "bit-flip:spared_bytes=500 n3; until injected; heal; bit-flip:spared_bytes=501 n2; wait 1",
@@ -122,6 +122,40 @@ fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
 }
 
 #[apply(case)]
+#[each(["pid-file", "mapped", "unsynced"])]
+fn disk_faults_count_only_if_the_data_changes_after_the_boot(store: &str) {
+    require_stepped_disks();
+    let save = match store {
+        "mapped" => "self.map[self.term % 4096] = len(self.log) % 256",
+        "unsynced" => "print(self.term, file=file, flush=True)",
+        _ => "pass",
+    };
+    let checkout = with_subclass(&format!(
+        "def __init__(self, address, members, data, election_ms):
+    import mmap
+    file = open(f'{{data}}/state', 'w+')
+    print(' ' * 4096, file=file, flush=True)
+    self.map = mmap.mmap(file.fileno(), 4096)
+    os.makedirs(journal := os.environ['STORE'] + address, exist_ok=True)
+    super().__init__(address, members, journal, election_ms)
+    def save(*change, save=self.storage.save):
+        save(*change)
+        {save}
+    self.storage.save = save"
+    ));
+    checkout.edit("kv.toml", "\ncommand = ", "\nenv.STORE = '{shared}/'\ncommand = ");
+    checkout.write_steps(3, "wait 1; restart follower; until served; fsync-error leader; wait 1; heal");
+
+    let test =
+        "test --system kv.toml --scenario ./steps.toml --mode stepped --election-timeout 300ms --rate 10";
+    if store == "pid-file" {
+        assert_contains(&checkout.run(2, test), &["no file in {data} has changed after a boot"]);
+    } else {
+        assert_contains(&checkout.run(0, test), &["fsync-error ×0 (1 met no I/O)"]);
+    }
+}
+
+#[apply(case)]
 #[each(["disk-eio:operation=write:nth=1:percent=100", "disk-hang"])]
 fn a_disk_fault_counts_only_if_its_path_is_used(fault: &str) {
     require_stepped_disks();
@@ -138,8 +172,10 @@ fn a_disk_fault_counts_only_if_its_path_is_used(fault: &str) {
 #[apply(case)]
 fn zeros_cost_nothing_and_a_full_disk_names_its_limit() {
     require_stepped_disks();
-    let checkout =
-        with_toy("node.disk_mib = 2", "open('journal', 'wb', 0).writelines([bytes([0]) * 65536] * 50)");
+    let checkout = with_toy_on_disk(
+        "node.disk_mib = 2",
+        "open('journal', 'wb', 0).writelines([bytes([0]) * 65536] * 50)",
+    );
     checkout.write_steps(1, POWER_LOSS);
     checkout.run(0, TEST);
     checkout.edit("mine.py", "[0]", "[1]");
@@ -151,7 +187,7 @@ fn a_node_of_another_user_owns_its_disk_and_has_fast_clocks() {
     require(Needs::Disks);
     require(Needs::Clocks);
     let script = "open('state', 'wb', 0).write(b'x')\nassert 0 != os.getuid() == os.stat('state').st_uid";
-    let checkout = with_toy("node.user = 'nobody'", script);
+    let checkout = with_toy_on_disk("node.user = 'nobody'", script);
     checkout.write_steps(1, POWER_LOSS);
     checkout.run(0, "test --system mine.toml --seed 1 --rate 50 --scenario ./steps.toml");
 }
@@ -161,7 +197,7 @@ fn a_node_of_another_user_owns_its_disk_and_has_fast_clocks() {
 fn around_a_power_loss(first: &str, again: &str) -> (Checkout, Json) {
     require(Needs::Disks);
     let script = "assert os.system(f'sh -e {sys.path[0]}/start.sh {sys.argv[1]}/started') == 0";
-    let checkout = with_toy("", script);
+    let checkout = with_toy_on_disk("", script);
     checkout.write("start.sh", &format!("if [ -e $1 ]; then {again}; else touch $1; {first}; fi"));
     checkout.write_steps(1, POWER_LOSS);
     let report = checkout.json(0, "test --system mine.toml --seed 1 --rate 50 --scenario ./steps.toml");

@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, with_store, with_toy};
+use crate::support::{Checkout, assert_contains, with_store, with_toy, with_toy_on_disk};
 
 const RESTART: &str = "--scenario one-kill.toml --mode stepped --seed 1 --rate 20";
 
@@ -120,7 +120,7 @@ else: log('a', 4)";
     let fields = r"node.logs = 'raft.log'
 node.sync_after_boot = true
 leader = { term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
-    let checkout = with_toy(fields, script);
+    let checkout = with_toy_on_disk(fields, script);
     for (steps, terms) in [("until 30 answers", 3), ("until 30 answers; power-loss all; until injected", 4)] {
         checkout.write_steps(1, steps);
         checkout.run(0, "test --system mine.toml --seed 1 --rate 50 --scenario ./steps.toml");

@@ -48,6 +48,67 @@ def send(self, *message):
 }
 
 #[apply(case)]
+fn a_violation_breaks_the_promise_that_it_contradicts_although_no_test_of_that_has_run() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.py", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer");
+    let text = checkout.run(1, &format!("suite raft durable-vote {OPTIONS}"));
+    assert_contains(
+        &text,
+        &["broken   one leader per term", "broken   votes survive a crash", "more tests not selected"],
+    );
+}
+
+#[apply(case)]
+#[each(["kill", "power-loss"])]
+fn a_control_damages_the_node_that_crashes_and_credits_only_its_own_rule(fault: &str) {
+    require_exactness();
+    let checkout = Checkout::new();
+    let test = include_str!("../judged/tests/k-control.toml");
+    checkout.write("mine/a.toml", &test.replace("restart leader", &format!("restart leader by {fault}")));
+    let summary = checkout.json(0, "suite ./mine --system black-box --jobs 1");
+    assert_eq!(column(&summary["cases"][0]["tests"], "control"), ["caught".into(), Json::Null]);
+}
+
+#[apply(case)]
+fn a_socket_among_the_data_does_not_spoil_a_control() {
+    require_exactness();
+    let checkout = with_subclass(
+        "def __init__(self, address, members, data, election_ms):
+    import socket
+    if not os.path.exists(f'{data}/admin'): os.chdir(data); socket.socket(socket.AF_UNIX).bind('admin')
+    super().__init__(address, members, data, election_ms)",
+    );
+    checkout.write(
+        "mine/a.toml",
+        include_str!("../judged/tests/k-control.toml").replace("sync at all\n", "").as_str(),
+    );
+    checkout.run(0, &format!("suite ./mine {OPTIONS}"));
+    assert_eq!(promise(&checkout), ("held".into(), "caught".into()));
+}
+
+#[apply(case)]
+fn a_night_of_selected_entries_retires_no_system() {
+    require_exactness();
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "partition leader; until successor; heal");
+    checkout.write(
+        "nightly.toml",
+        "defaults = { runs = 1, run = { scenario = './steps.toml', mode = 'stepped', rate = 20 } }
+        entries = [{ name = 'plain' }, { name = 'buggy', run.bug = 'ack-before-commit', expect = {} }]",
+    );
+    let night = "nightly nightly.toml --jobs 1 --shrink-budget 0 --allow-programs --night";
+    checkout.run(1, &format!("{night} 2027-01-01 buggy"));
+
+    let names = column(&checkout.json(1, &format!("{night} 2027-01-02 plain"))["failures"], "name");
+    for name in names.iter().filter_map(Json::as_str) {
+        checkout.run(0, &format!("close {name} fixed"));
+        assert!(!checkout.read(&format!("results/saved/closed-{name}.toml")).contains("retired"));
+    }
+    checkout.run(0, &format!("{night} 2027-01-03 plain"));
+}
+
+#[apply(case)]
 fn a_node_that_notices_its_loss_and_refuses_to_start_has_defended_itself() {
     require_exactness();
     let checkout = with_subclass(

@@ -76,7 +76,7 @@ fn failing_scenarios(suite: &str) -> Vec<String> {
 /// The scenarios of the built-in tests whose names begin like this.
 fn scenarios_of_tests(start: &str) -> Vec<String> {
     let tests = built_in_names().filter(|name| name.starts_with(start));
-    let tests = tests.filter_map(|name| TestFile::built_in(name, Wanted::SAMPLE)).flatten();
+    let tests = tests.filter_map(|name| TestFile::built_in(name, Wanted::Sample)).flatten();
     tests.map(|test| test.scenario().to_owned()).collect()
 }
 

@@ -1,33 +1,15 @@
 //! Tests share a cluster, but neither their evidence nor their failures.
 
+use nix::sys::signal::Signal;
 use serde_json::Value as Json;
 
-use crate::support::{Checkout, assert_contains, column, require_exactness, with_subclass};
+use crate::support::{Checkout, assert_contains, column, require_exactness, send, wait_for, with_subclass};
 
 const RULE: &str =
     "rule = 'a rule'\nchecks = ['linearizable']\nnodes = [3]\nprefers = 'workload=fresh-register'\nruns = 1";
-const CALM: &str = "opening; heal; until served";
-const ELECTION: &str = "opening; elect n2; heal; until served";
 
 fn states(summary: &Json) -> Vec<Json> {
     column(&summary["cases"], "tests").iter().map(|rules| rules[0]["state"].clone()).collect()
-}
-
-#[apply(case)]
-fn a_test_passes_only_by_its_own_part_of_a_shared_run() {
-    require_exactness();
-    let checkout = Checkout::new();
-    let needs_kill = format!("{RULE}\nneeds = ['exits']");
-    checkout.write_test("a", &needs_kill, "opening; restart n2; heal; until served");
-    checkout.write_test("b", &needs_kill, CALM);
-    checkout.write_test("c", RULE, "opening; deliver n2->n3; heal; until served");
-    checkout.write_test("d", RULE, &format!("{CALM}; expect exits"));
-    checkout.write_test("e", RULE, ELECTION);
-
-    // The three that do not pass are repeated alone.
-    assert_contains(&checkout.run(2, "suite ./mine --jobs 1"), &["no failure in 4 runs"]);
-    let summary = checkout.read_json("results/latest/summary.json");
-    assert_eq!(states(&summary), ["passed", "not-staged", "not-staged", "not-staged", "passed"]);
 }
 
 #[apply(case)]
@@ -71,6 +53,37 @@ fn a_violation_that_needs_two_tests_is_reported_with_their_shared_run() {
         checkout.run(0, &format!("accept {} later", name.as_str().expect("a name")));
     }
     assert_contains(&checkout.run(0, night), &["KNOWN"]);
+}
+
+#[apply(case)]
+#[each(["SIGTERM", "SIGKILL"])]
+fn an_interruption_opens_no_accepted_failure(signal: &str) {
+    require_exactness();
+    let checkout = Checkout::new();
+    let rule = format!("{RULE}\nrequires = 'rate=20'");
+    checkout.write_test("a", &rule, "pause follower; wait 1; heal; until served");
+    checkout.write_test("b", &rule, "partition leader; until successor; heal; until served");
+    checkout.write("nightly.toml", "include = ['./mine']\ndefaults.run.bug = 'ack-before-commit'");
+    for test in ["a", "b"] {
+        let acceptance = format!(
+            "[[accept]]\nsystem = 'raft-kv with ack-before-commit'\nsettings = ['test=mine/{test}']\n\
+             kinds = ['lost-write', 'lost-update', 'stale-read', 'stale-read-or-lost-write']\nreason = 'known'"
+        );
+        checkout.write(&format!("results/saved/{test}.toml"), &acceptance);
+    }
+    let night = |day| format!("nightly --jobs 1 --shrink-budget 0 --allow-programs --night 2027-01-0{day}");
+
+    let mut first = checkout.start(&night(1));
+    let stored =
+        || std::fs::read_dir(checkout.path("results/nightly/history/failures")).map_or(0, Iterator::count);
+    wait_for("the failure of the shared run", || stored() > 0);
+    send(signal.parse::<Signal>().expect("a signal"), &first);
+    first.wait().expect("it ends");
+
+    // A cancelled job is continued, and a killed one is followed by the next night.
+    for day in if signal == "SIGTERM" { 1..=2 } else { 2..=3 } {
+        assert_contains(&checkout.run(0, &night(day)), &["KNOWN"]);
+    }
 }
 
 #[apply(case)]

@@ -22,7 +22,10 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     let text = checkout.run(1, &format!("suite raft half durable-vote durable-term {OPTIONS}"));
     assert_contains(line(&text, "INVALID"), &["2 tests failed, 1 passed"]);
     assert!(text.find("  failure ").expect(&text) < text.find("  story ").expect(&text), "{text}");
-    assert_eq!(line(&text, "broken"), "one leader per term · 1 test passed · violated in another run");
+    assert_eq!(
+        line(&text, "broken"),
+        "one leader per term · 1 test passed · violated in a run of durable-vote · 5 more tests not selected"
+    );
     assert_contains(&text, &["broken   votes survive a crash · 2 tests failed\n"]);
     assert_eq!(text.matches("  story ").count(), 1, "{text}");
     assert_eq!(

@@ -110,7 +110,8 @@ fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
 
     checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
     checkout.append("kv.toml", "[opt_in_faults]\nclock-rate = 'the lease has no margin'");
-    assert_contains(&checkout.run(2, &suite), &["7 tests skipped", "[opt_in_faults]"]);
+    let text = checkout.run(0, &suite.replace("lease-*", "lease-slow-clock lease-pause"));
+    assert_contains(&text, &["1 test passed, 1 skipped", "[opt_in_faults]"]);
 }
 
 #[apply(case)]

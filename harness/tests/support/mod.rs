@@ -25,7 +25,7 @@ use test_runner::require;
 pub(crate) use self::checkout::Checkout;
 pub(crate) use self::systems::{
     QUICK, STEPPED_ALONE, add_switches, has_done_harm, with_bundled, with_described_ordinary, with_journal,
-    with_ordinary, with_script, with_store, with_subclass, with_toy,
+    with_ordinary, with_script, with_store, with_subclass, with_toy, with_toy_on_disk,
 };
 pub(crate) use self::workloads::assert_workloads;
 

@@ -31,6 +31,11 @@ pub(crate) fn with_toy(fields: &str, script: &str) -> Checkout {
     checkout
 }
 
+/// Like [`with_toy`], for a run with disk faults: each write also changes a file in `{data}`.
+pub(crate) fn with_toy_on_disk(fields: &str, script: &str) -> Checkout {
+    with_toy(fields, &format!("{script}\ntoy.notes_writes = True"))
+}
+
 /// `mine.toml` is a correct store with this Python script as a second process. The boot waits for the end of
 /// the script.
 pub(crate) fn with_script(script: &str) -> Checkout {

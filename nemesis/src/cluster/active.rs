@@ -29,8 +29,8 @@ pub struct ActiveFault {
     pub killed: BTreeMap<NodeId, Identity>,
     /// The time until which other nodes may have cached the former addresses of the killed ones.
     pub(crate) cached_until: Option<Duration>,
-    /// Nodes whose data was copied, and is to be replaced by that copy.
-    pub(crate) copied: BTreeSet<NodeId>,
+    /// Nodes whose data was copied, and is to be replaced by that copy; with `true`, only if they are down.
+    pub(crate) copied: BTreeMap<NodeId, bool>,
     /// Nodes that are paused.
     pub paused: BTreeMap<NodeId, Paused>,
     /// Nodes that have a breakpoint, or a thread that is paused at one.

@@ -293,6 +293,11 @@ pub trait Clocks {
 pub trait Disks {
     /// The disk that contains the node's data directory.
     fn disk(&self, node: NodeId) -> Arc<dyn FaultyDisk>;
+
+    /// Whether the run has disk faults, although no node has changed its data except during a boot.
+    fn are_faults_in_vain(&self) -> bool {
+        false
+    }
 }
 
 /// The parts of a cluster that faults can change. If the cluster does not provide the part that a fault

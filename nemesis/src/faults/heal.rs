@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use evidence::history::Source::{DiskJournal, Nemesis};
+use evidence::history::Source::{DiskJournal, Nemesis, UnusedDisk};
 use evidence::history::{NodeId, Outcome, Receipt};
 use sandbox::disk::Pattern;
 use sandbox::net::Rule;
@@ -85,6 +85,9 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
         }
         // The disk is repaired before the node is started, because the node reads its data at the start.
         healed = healed.and(restore_disk(&mut cx, node)).and(revive(&mut cx, node));
+    }
+    if cx.cluster.disks().is_some_and(|disks| disks.are_faults_in_vain()) {
+        cx.proof.note(UnusedDisk.saw("no file has changed except during a boot"));
     }
     // Removed nodes are added last, because a membership change requires a working cluster. All removed nodes
     // share one time limit, because the reason why one node cannot be added usually applies to the other

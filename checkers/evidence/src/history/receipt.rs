@@ -22,26 +22,32 @@ impl Receipt {
         self.evidence.iter().any(|seen| seen.source == source)
     }
 
+    /// Whether the fault was in force on a disk, but has met no operation of the node.
+    pub fn is_idle(&self) -> bool {
+        self.has(Source::IdleDisk)
+    }
+
     /// Returns the nodes about which it has an observation from this source.
     pub fn nodes_of(&self, source: Source) -> impl Iterator<Item = NodeId> {
         self.evidence.iter().filter(move |seen| seen.source == source).filter_map(|seen| seen.node)
     }
 }
 
-/// Takes back the proof of an injection if `event` is its heal, and shows that it had no effect. The file
+/// Revises the receipt of an injection if `event` is its heal, and shows that it had no effect. The file
 /// cannot say so, because the receipt of the injection was written long before.
 pub(super) fn revise_injection(event: &Event, earlier: &mut [(EventIndex, Event)]) {
     let Event::Fault { injection: healed, action: FaultAction::Heal, receipt, .. } = event else { return };
-    let Some(disproof) = receipt.evidence.iter().find(|seen| seen.source == Source::UnusedPath) else {
-        return;
-    };
+    let is_disproof = |seen: &&Observation| matches!(seen.source, Source::UnusedPath | Source::IdleDisk);
+    let Some(disproof) = receipt.evidence.iter().find(is_disproof) else { return };
 
     for (_, earlier) in earlier {
         if let Event::Fault { injection, action: FaultAction::Inject, receipt, .. } = earlier
             && injection == healed
             && receipt.outcome == Outcome::Installed
         {
-            receipt.outcome = Outcome::Indeterminate;
+            if disproof.source == Source::UnusedPath {
+                receipt.outcome = Outcome::Indeterminate;
+            }
             receipt.evidence.push(disproof.clone());
         }
     }
@@ -124,10 +130,13 @@ pub enum Source {
     DiskLoss,
     /// A power loss has kept some of the unsynced data of a file, but not all.
     TornFile,
-    /// A faulty disk on which its node has never stored anything.
+    /// A faulty disk on which its node has never stored anything. Without a node: no disk has changed except
+    /// during a boot.
     UnusedDisk,
     /// A heal has found that the fault met no operation on the files that its `path` selects.
     UnusedPath,
+    /// A heal has found that a fault on all files has met no operation.
+    IdleDisk,
     /// A faulty disk that has no space left after a heal, because its node has filled it.
     FilledDisk,
     /// The members that the nodes report.
@@ -200,6 +209,7 @@ impl Observation {
             | Source::DiskLoss
             | Source::TornFile
             | Source::UnusedDisk
+            | Source::IdleDisk
             | Source::UnusedPath => "disk journal",
             Source::MemberList
             | Source::RefusedReturn

@@ -37,6 +37,8 @@ pub struct Disturbance {
     pub(crate) injected: Time,
     /// The start and the end of the heal. Only a change of members without proof lasts longer.
     pub(crate) healing: Option<(Time, Time)>,
+    /// The start of its heal, if that has failed to prove the return of a member.
+    doubtful_from: Option<Time>,
     /// The start of the heal of a replacement by which nodes that this fault has removed may have arrived.
     /// They stay voters after that heal.
     overtaken: Option<Time>,
@@ -52,6 +54,12 @@ impl Disturbance {
     /// never did.
     pub fn removed_at(&self) -> Option<Time> {
         (self.shown && !self.effect.abandoned).then_some(self.injected)
+    }
+
+    /// Returns whether the evidence shows what the fault did until this time. A heal that has failed leaves
+    /// only the time from its own start in doubt.
+    pub fn is_known_until(&self, time: Time) -> bool {
+        self.shown && self.doubtful_from.is_none_or(|from| time <= from)
     }
 
     /// Returns whether the heal had not begun before this time.
@@ -123,6 +131,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 heal: None,
                 injected: *time,
                 healing: None,
+                doubtful_from: None,
                 overtaken: None,
             }),
             Event::Fault {
@@ -134,8 +143,10 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     // A change of members without proof, or a stale request for it, can still commit later,
                     // so it stays possible.
                     let keeps_members = healed.effect.removed.is_empty();
-                    healed.shown &= keeps_members || receipt.outcome == Outcome::Installed;
-                    let is_over = keeps_members || (healed.shown && !healed.effect.stale_request);
+                    healed.doubtful_from =
+                        (!keeps_members && receipt.outcome != Outcome::Installed).then_some(*began);
+                    let is_proven = healed.shown && healed.doubtful_from.is_none();
+                    let is_over = keeps_members || (is_proven && !healed.effect.stale_request);
                     healed.ended = is_over.then_some(*time);
                     healed.heal = Some(index);
                     arrived.extend(healed.effect.arrived.iter().copied());
@@ -171,6 +182,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     heal: None,
                     injected: began,
                     healing: None,
+                    doubtful_from: None,
                     overtaken: None,
                 });
             }

@@ -43,8 +43,9 @@ pub fn in_logs(evidence: &Evidence) -> Option<String> {
     });
 
     for period in &Health::from_evidence(evidence).periods(0) {
-        let is_uncertain =
-            faults.iter().any(|fault| !fault.shown && fault.touches(period.from, period.until));
+        let is_uncertain = faults
+            .iter()
+            .any(|fault| !fault.is_known_until(period.until) && fault.touches(period.from, period.until));
         if !period.settled || is_uncertain {
             continue;
         }

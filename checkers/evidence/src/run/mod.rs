@@ -246,6 +246,10 @@ pub struct Expectations {
     /// The Raft settings of the nodes; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftSettings>,
+    /// Why stepping is to blame if the cluster does not boot. An experiment has shown that it boots in real
+    /// time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_obstacle: Option<String>,
     /// Whether the history was separated from the logs and traces of its run: see
     /// [`Evidence::from_lone_history`].
     #[serde(skip)]

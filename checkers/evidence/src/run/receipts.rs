@@ -4,7 +4,7 @@
 //! does not work, this assumption is false, and an outage says nothing about the system. Violations of safety
 //! still count, because no fault permits them.
 
-use crate::history::{Event, FaultAction, Observation, Outcome, Receipt, Source};
+use crate::history::{Event, FaultAction, History, Observation, Outcome, Receipt, Source, Time};
 use crate::text::seconds;
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
@@ -12,6 +12,16 @@ use crate::text::seconds;
 pub fn failed_heal(event: &Event) -> Option<String> {
     let Event::Fault { receipt, .. } = event else { return None };
     if contrary(receipt)?.source.is_probe() { heal(event) } else { None }
+}
+
+/// Returns the time from which a fault may have stayed in force: the start of the first [failed
+/// heal](failed_heal).
+pub fn in_doubt_from(history: &History) -> Time {
+    let start = |(_, event): &(_, Event)| match event {
+        Event::Fault { began, .. } => failed_heal(event).map(|_| *began),
+        _ => None,
+    };
+    history.incidents().iter().filter_map(start).min().unwrap_or(Time::MAX)
 }
 
 /// Whether a heal has failed only according to a probe, for a reason that the system cannot have caused.
@@ -48,10 +58,15 @@ pub fn injection(event: &Event, name: &str) -> Option<String> {
 /// Reports a disk fault on a node that keeps its data elsewhere.
 pub fn unused_disk(event: &Event) -> Option<String> {
     let Event::Fault { fault, receipt, .. } = event else { return None };
-    let node = receipt.evidence.iter().find(|seen| seen.source == Source::UnusedDisk)?.node?;
-    Some(format!(
-        "{fault} tested nothing, because {node} stores nothing in {{data}}; make it store its data there, set `node.directory`, or leave out the disk faults"
-    ))
+    let advice = "store its data there, set `node.directory`, or leave out the disk faults";
+    Some(match receipt.evidence.iter().find(|seen| seen.source == Source::UnusedDisk)?.node {
+        Some(node) => {
+            format!("{fault} tested nothing, because {node} stores nothing in {{data}}; make it {advice}")
+        }
+        None => format!(
+            "the disk faults tested nothing, because no file in {{data}} has changed after a boot; make each node {advice}"
+        ),
+    })
 }
 
 fn reason(receipt: &Receipt) -> String {

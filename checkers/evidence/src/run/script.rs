@@ -4,7 +4,7 @@
 use crate::Evidence;
 use crate::history::script::{FailureCause, Measurements, ScriptEntry, ScriptEvent, Step, StepFailure};
 use crate::history::trace::Term;
-use crate::history::{History, NodeId};
+use crate::history::{History, NodeId, Time};
 use crate::text::log_lines::printable;
 use crate::text::seconds;
 
@@ -92,9 +92,11 @@ pub fn has_campaigned_by_itself(history: &History, campaign: (NodeId, Term)) -> 
     })
 }
 
-/// Counts the waits for a failover that have ended with a write, or without one.
-pub fn failovers(history: &History, has_succeeded: bool) -> usize {
-    history.script().iter().filter(|entry| entry.event == ScriptEvent::Failover(has_succeeded)).count()
+/// Returns the start of each wait for a failover that has ended with a write, or without one.
+pub fn failovers(history: &History, has_succeeded: bool) -> impl Iterator<Item = Time> {
+    let waits =
+        history.script().iter().filter(move |entry| entry.event == ScriptEvent::Failover(has_succeeded));
+    waits.map(|entry| entry.began)
 }
 
 /// Returns the last result of each experiment of `measure`.

@@ -41,6 +41,9 @@ pub struct FaultCounts {
     pub name: String,
     /// The number of injections for which the evidence shows that the fault was in force.
     pub installed: u64,
+    /// The number of further injections that were in force on a disk, but met no operation.
+    #[serde(default)]
+    pub idle: u64,
     /// The number of injections that were not attempted.
     pub skipped: u64,
     /// The number of injections that were attempted, but for which the evidence does not show that the fault
@@ -81,6 +84,7 @@ fn count_faults(history: &History) -> Vec<FaultCounts> {
             .entry(fault)
             .or_insert_with(|| FaultCounts { name: fault.clone(), ..FaultCounts::default() });
         match receipt.outcome {
+            Outcome::Installed if receipt.is_idle() => counts.idle += 1,
             Outcome::Installed => counts.installed += 1,
             Outcome::Skipped => counts.skipped += 1,
             Outcome::Indeterminate => counts.indeterminate += 1,

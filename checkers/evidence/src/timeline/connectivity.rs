@@ -215,7 +215,8 @@ impl StablePeriod {
                 self.add(effect, impact);
                 self.removed.retain(|node| !effect.arrived.contains(node));
                 // Until a replacement is certain, those that leave count towards the old majority.
-                let is_certain = fault.removed_at().is_some_and(|at| at <= self.from);
+                let is_certain =
+                    fault.removed_at().is_some_and(|at| at <= self.from) && fault.is_known_until(self.until);
                 if effect.arrived.is_empty() || is_certain || !fault.is_before_heal(self.until) {
                     self.removed.extend(&effect.removed);
                 }

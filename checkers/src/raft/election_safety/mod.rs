@@ -23,6 +23,10 @@ pub const CHECKER: Checker = Checker {
     promise: Some("one leader per term"),
     needs: &[Observable::Leader],
     reads_only_elections: true,
+    occasions: Some(|evidence| {
+        let terms = Winners::from_evidence(evidence).unwrap_or_default().by_term;
+        terms.values().map(|elections| evidence.time(elections[0])).collect()
+    }),
     ..Checker::new(check)
 };
 

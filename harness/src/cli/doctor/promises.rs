@@ -40,7 +40,7 @@ impl Promises {
 
         let mut promises = Self { testable: Vec::new(), others: Vec::new() };
         for promise in possible_promises(&suite, &options, calibration)? {
-            let Some((_, test)) = promise.obstacle() else {
+            let Some(test) = promise.obstacle().map(|test| &test.row) else {
                 promises.testable.push(promise.statement);
                 continue;
             };

@@ -3,18 +3,19 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use checkers::Finding;
 use evidence::Evidence;
-use evidence::history::RunStage;
+use evidence::history::{RunStage, Time};
 use evidence::summary::Summary;
 
 use super::worker::Worker;
 use crate::plan::{Plan, Timeout};
 use crate::results::findings::SavedFindings;
 use crate::results::run_dir::RunDir;
-use crate::results::symptom::system_of;
+use crate::results::symptom::{Symptom, consequence_groups, system_of};
 use crate::series::journal::covered::{CoverageCounts, Dimension};
 use crate::series::journal::tally::Tally;
-use crate::series::kinds::JudgedRun;
+use crate::series::kinds::{CheckedRun, JudgedRun};
 
 /// The counter that is not computed from the history: packets per second between nodes.
 const PACKETS: &str = "packets_per_s";
@@ -33,15 +34,21 @@ impl Worker<'_> {
     pub(super) fn tally(&self, case: usize, judged: &FinishedRun<'_>) -> Tally {
         let FinishedRun { plan, evidence, found, run, .. } = *judged;
 
-        // Every way from a run to a failure leads through here, also that of a run that was killed.
-        if plan.is_control {
-            let test = self.entry(case).test();
-            let control = test.map(|test| test.judge_control(evidence, &found.findings)).unwrap_or_default();
-            return Tally { control, ..Tally::default() };
-        }
-
         let values = counters(judged);
         let mut tally = self.tally_of_run(case, judged, &values);
+
+        // Every way from a run to a failure leads through here, also that of a run that was killed.
+        if plan.is_control {
+            let Some(test) = self.entry(case).test() else { return Tally::default() };
+            let checked =
+                CheckedRun { plan, evidence, findings: &found.findings, steps: &[], counters: &values };
+            let sabotage = test.sabotage(&evidence.history);
+            let before = proven_before(&found.findings, sabotage.from.unwrap_or(Time::MAX));
+            tally.failures.retain(|group| group.is_violation() && before.contains(&group.id.symptom));
+            let control = test.judge_control(checked, &sabotage);
+            return Tally { control, failures: tally.failures, ..Tally::default() };
+        }
+
         let timeout = self.timeout_of(case, plan);
         let judged = JudgedRun { plan, evidence, found, run, counters: &values, timeout };
         self.entry(case).kind.questions().judge_run(&judged, &mut tally);
@@ -84,7 +91,7 @@ impl Worker<'_> {
 
         // A violation explains why the rest of its run was not exercised. If it is accepted, that run has
         // still tested nothing.
-        let has_faults = summary.faults.iter().any(|fault| fault.installed > 0)
+        let has_faults = summary.faults.iter().any(|fault| fault.installed + fault.idle > 0)
             || plan.schedule.injections().next().is_none();
         let has_ended = evidence.history.stage_start(RunStage::End).is_some();
         let until = self.unexpected(case, plan);
@@ -95,6 +102,13 @@ impl Worker<'_> {
         }
         tally
     }
+}
+
+/// The symptoms that a run has proven before this time.
+fn proven_before(findings: &[Finding], time: Time) -> Vec<Symptom> {
+    let sightings = consequence_groups(findings).into_iter().flatten();
+    let early = sightings.filter(|sighting| sighting.period.is_some_and(|(_, proven)| proven < time));
+    early.map(|sighting| sighting.symptom).collect()
 }
 
 /// Counts what one run has exercised. A fault counts only if there is evidence that it took effect.

@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use checkers::Finding;
 use evidence::text::count;
 use systems::checkout::CodeVersion;
 use systems::error::{Error, ErrorOrigin, Result};
@@ -133,6 +134,7 @@ impl<'a> Series<'a> {
             systems: cases.iter().filter_map(PreparedCase::system_name).collect(),
             saved: self.suite.saved.clone(),
             command: self.suite.command.clone(),
+            selection: self.suite.selection()?,
         };
         let budget = self.budget();
         let (journal, done) = SeriesJournal::open(&self.directory, header, budget, self.policy.inheritance)?;
@@ -198,6 +200,7 @@ impl Attempt<'_, '_> {
         worker.collect_interrupted(is_interrupted())?;
         triage.shrink_open()?;
         worker.collect_interrupted(is_interrupted())?;
+        worker.remove_explained_runs();
         end.is_interrupted |= is_interrupted();
         Ok(Some(SeriesEnd { errors, has_usage_error, ..end }))
     }
@@ -270,7 +273,8 @@ pub(crate) fn possible_promises(
         let skipped = entry.kind.questions().can_run_calibrated(entry, &case, &mut readiness, true);
         tests.extend(entry.test().map(|test| (case, test.results_at_best(&skipped))));
     }
-    Ok(promises(tests.iter().map(|(case, rules)| (case, &rules[..]))))
+    let tests: Vec<_> = tests.iter().map(|(case, rules)| (case, rules.clone())).collect();
+    Ok(promises(&tests, &[], &|_| None))
 }
 
 /// Calibrates all cases, so that their plans no longer depend on measurements of the machine. Returns the
@@ -308,6 +312,12 @@ fn calibrate(
 
         failures.extend(prepared.calibrate(entry, calibrator, measures_demand)?);
         for ran in failures {
+            // The rest of the calibration and the runs can take minutes.
+            for violation in
+                ran.iter().flat_map(|ran| &ran.found.findings).flat_map(Finding::proven_violations).take(1)
+            {
+                print_labelled("so far", &format!("in the calibration: {}", violation.headline()));
+            }
             failed.push((
                 RunJob {
                     case,

@@ -47,12 +47,11 @@ impl Worker<'_> {
         let counts = |symptom: &Symptom| groups.iter().any(|group| group.id.symptom == *symptom);
         let found = RunOccurrence::all(judged.run, &judged.found.findings, &counts)?;
         let mut occurrences = Vec::new();
-        for failure in found {
-            occurrences.push(Occurrence {
-                is_cut_short: judged.is_cut_short,
-                is_shared: judged.plan.is_shared(),
-                ..failure.occurrence
-            });
+        for RunOccurrence { mut occurrence, .. } in found {
+            occurrence.is_cut_short = judged.is_cut_short;
+            // The scenario of a control has the planted bug, so any replay of it would fail.
+            occurrence.reproduction.retired = judged.plan.is_control;
+            occurrences.push(occurrence);
         }
         self.write(case, occurrences, Some(judged.run), source, sought)
     }
@@ -115,7 +114,10 @@ impl Worker<'_> {
                 warn(examples::copy(run, &found.lead().symptom, &self.journal.directory.join(&copy)));
                 place = Some(copy);
             }
-            complete.push(Occurrence { case: prepared.case.name.clone(), source, run: place, ..found });
+            if found.case.is_empty() {
+                found.case.clone_from(&prepared.case.name);
+            }
+            complete.push(Occurrence { source, run: place, ..found });
         }
 
         (self.policy.record)(self.journal, self.options, complete, run)

@@ -1,23 +1,29 @@
 //! Performs the first runs of several tests in one cluster, because its boot and its recovery cost more than
 //! most scripts.
 //!
-//! Such a run can only pass a test. All else is repeated alone, so a failure has a short record, and the same
-//! name whatever its neighbours were. A failure that no test has alone is reported with the shared run.
+//! Such a run can only pass a test. A test that has begun and not passed is repeated alone. The failures of
+//! the run are journaled at once, and stay until [lone runs have shown
+//! them](crate::failures::Occurrence::beside).
 
 use std::time::Instant;
 
 use checkers::Verdict;
-use evidence::script;
+use evidence::history::Time;
 use systems::error::Result;
 
 use super::count::{FinishedRun, counters};
 use super::worker::{RunJob, Worker};
-use crate::plan::{Plan, Timeout};
+use crate::failures::RunPurpose;
+use crate::plan::Plan;
+use crate::reproduce::replay::Sought;
 use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
+use crate::results::steps;
 use crate::run::{child, warn};
 use crate::series::journal::RunEntry;
-use crate::series::journal::tally::{RunGroup, Tally};
-use crate::series::kinds::{JudgedRun, Part, judge_parts};
+use crate::series::journal::tally::Tally;
+use crate::series::journal::test_result::TestResults;
+use crate::series::kinds::{CheckedRun, judge_parts};
 
 /// The most tests in one cluster. More would save little, and each reads the keys of all before it.
 pub(super) const TESTS_MAX: usize = 8;
@@ -66,98 +72,71 @@ impl Worker<'_> {
             Err(_) => return all(|| Share::Alone),
         };
 
-        let evidence = &read_evidence(&ran.run)?.0;
-        let finished =
-            FinishedRun { plan: &joint, evidence, found: &ran.found, run: &ran.run, is_cut_short: false };
+        let child::RunResult { found, run, cpu_s, .. } = &ran;
+        let evidence = &read_evidence(run)?.0;
+        let finished = FinishedRun { plan: &joint, evidence, found, run, is_cut_short: false };
         let counters = &counters(&finished);
         let mut tally = self.tally_of_run(jobs[0].case, &finished, counters);
         tally.seconds = began.elapsed().as_secs_f64();
-        tally.cpu_s = ran.cpu_s;
-        tally.nodes_cpu_s = ran.run.read_traffic("nodes_cpu_s").unwrap_or(0.0);
+        tally.cpu_s = *cpu_s;
+        tally.nodes_cpu_s = run.read_traffic("nodes_cpu_s").unwrap_or(0.0);
 
-        // One script follows those of each test. The first test counts as begun even if the boot has failed.
-        let scripts = script::by_script(&evidence.history).count().max(1);
-        let firsts = plans
-            .iter()
-            .scan(0, |next, plan| Some(std::mem::replace(next, *next + plan.schedule.0.len() + 1)));
-        let begun = firsts.take_while(|&first| first < scripts).count();
-        let mut shares: Vec<_> = (0..jobs.len())
-            .map(|position| if position < begun { Share::Alone } else { Share::Waiting })
-            .collect();
+        let is_needed = self.observe_groups(
+            jobs[0].case,
+            &tally.failures,
+            &finished,
+            RunPurpose::Other,
+            &Sought::default(),
+        )?;
+        let mut passes = vec![None; jobs.len()];
+        if found.verdict == Verdict::Valid {
+            let tests: Vec<_> = jobs.iter().filter_map(|job| self.entry(job.case).test()).collect();
+            let needs_steps = tests.iter().any(|test| test.needs_steps());
+            let steps = &if needs_steps { steps::read(run).unwrap_or_default() } else { Vec::new() };
+            let checked = CheckedRun { plan: &joint, evidence, findings: &found.findings, steps, counters };
+            passes = judge_parts(&tests, &plans, checked);
+        }
 
-        tally.failures.retain(|group| !group.id.symptom.is_noise());
-        if !tally.failures.is_empty() {
-            self.trace_back(&jobs[..begun], ran, &tally.failures, &mut shares, is_over)?;
-            return Ok(shares);
-        }
-        if ran.found.verdict == Verdict::Valid {
-            let FinishedRun { plan, found, run, .. } = finished;
-            let judged = JudgedRun { plan, evidence, found, run, counters, timeout: Timeout::Usual };
-            self.count_passes(jobs, &plans, &judged, tally, &mut shares);
-        }
-        if !self.options.keeps_runs {
+        // The first test that has passed gets the tally of the run.
+        let mut whole = Some(tally);
+        let begun = joint.sharers_until(&evidence.history, Time::MAX).len();
+        let share = |(position, (job, passed)): (usize, (&RunJob, Option<TestResults>))| match passed {
+            Some(test_results) => {
+                let own = whole.take().unwrap_or(Tally { runs: 1, shared: 1, ..Tally::default() });
+                Share::Done(Box::new(RunEntry {
+                    case: job.case,
+                    unit: job.number,
+                    seed: job.seed,
+                    run: self.relative(run.path()).filter(|_| self.options.keeps_runs),
+                    ended_s: 0.0,
+                    tally: Tally { test_results, ..own },
+                }))
+            }
+            None if position < begun => Share::Alone,
+            None => Share::Waiting,
+        };
+        let shares = jobs.iter().zip(passes).enumerate().map(share).collect();
+
+        if !is_needed && !self.options.keeps_runs {
             warn(ran.run.remove());
         }
         Ok(shares)
     }
 
-    /// Completes each job that has passed in a valid run. The first of them gets the `tally` of that run.
-    fn count_passes(
-        &self,
-        jobs: &[RunJob],
-        plans: &[Plan],
-        judged: &JudgedRun<'_>,
-        tally: Tally,
-        shares: &mut [Share],
-    ) {
-        let tests = jobs.iter().filter_map(|job| self.entry(job.case).test());
-        let parts: Vec<_> = tests.zip(plans).map(|(test, plan)| Part { test, plan }).collect();
+    /// Deletes the shared runs whose violations have all recurred in lone runs.
+    pub(super) fn remove_explained_runs(&self) {
+        let observed = self.journal.observations();
+        let mut explained = observed.unsettled(&self.journal.header.label);
+        explained.retain(|occurrence| occurrence.is_explained && !self.options.keeps_runs);
 
-        let mut whole = Some(tally);
-        for ((job, share), results) in jobs.iter().zip(shares).zip(judge_parts(&parts, judged)) {
-            let Some(test_results) = results else { continue };
-            let own = whole.take().unwrap_or(Tally { runs: 1, shared: 1, ..Tally::default() });
-            *share = Share::Done(Box::new(RunEntry {
-                case: job.case,
-                unit: job.number,
-                seed: job.seed,
-                run: self.relative(judged.run.path()).filter(|_| self.options.keeps_runs),
-                ended_s: 0.0,
-                tally: Tally { test_results, ..own },
-            }));
-        }
-    }
-
-    /// Repeats the tests that have `begun` alone, the last one first, until one has the failure too. If none
-    /// has, the shared run counts against the last.
-    fn trace_back(
-        &self,
-        begun: &[RunJob],
-        ran: child::RunResult,
-        failures: &[RunGroup],
-        shares: &mut [Share],
-        is_over: &dyn Fn() -> bool,
-    ) -> Result<()> {
-        // One bug has many symptoms, of which chance picks the first.
-        let is_like = |own: &RunGroup, other: &RunGroup| own.id == other.id || other.is_violation();
-        for (job, share) in begun.iter().zip(&mut *shares).rev() {
-            let record = self.perform(job, self.plan(job, None), is_over)?;
-            let has_recurred =
-                failures.iter().all(|own| record.tally.failures.iter().any(|other| is_like(own, other)));
-            let is_stopped = record.tally.cut_short > 0;
-            *share = Share::Done(record.into());
-            if has_recurred {
-                warn(ran.run.remove());
-                return Ok(());
-            }
-            if is_stopped {
-                return Ok(());
+        let is_explained = |id: &String| explained.iter().any(|occurrence| occurrence.id == *id);
+        for path in explained.iter().filter_map(|occurrence| occurrence.run.as_ref()) {
+            let mut of_run = observed.new.values().filter(|other| other.run.as_ref() == Some(path));
+            if of_run.all(|other| is_explained(&other.id))
+                && let Ok(run) = RunDir::open(&self.journal.directory.join(path))
+            {
+                warn(run.remove());
             }
         }
-
-        if let (Some(job), Share::Done(alone)) = (begun.last(), &mut shares[begun.len() - 1]) {
-            alone.tally.add(self.record(job, Ok(Some(ran)))?.tally);
-        }
-        Ok(())
     }
 }

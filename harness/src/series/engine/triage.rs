@@ -19,8 +19,8 @@ use super::prepare::PreparedCase;
 use super::worker::{TRIAGE_RUNS, Worker};
 use crate::failures::{Failure, Occurrence, Regression, Reproduction, RunPurpose, Signature, State};
 use crate::os::pool::cores;
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, SHARED_TEST};
 use crate::report::print_progress;
 use crate::reproduce::failure::{RunOccurrence, history_digest};
 use crate::reproduce::local::{calibrated_here, with_system};
@@ -141,7 +141,12 @@ impl<'a> Triage<'a> {
         }
 
         for Failure { state, example, new, .. } in failures {
-            if state == State::Open && new.is_empty() {
+            // Tonight's lone runs may still explain the failure of a shared run.
+            if state == State::Open
+                && new.is_empty()
+                && example.awaits.is_empty()
+                && !example.reproduction.retired
+            {
                 let signature = Signature::from_example(&example);
                 let origin = Origin::Open { test: example.test().map(str::to_owned) };
                 triage.add(example.own_name(), example.title(), origin, signature, &example.reproduction)?;
@@ -197,7 +202,7 @@ impl<'a> Triage<'a> {
             let PreparedCase { case, conduct, .. } = &self.worker.cases[case];
             (
                 own.cluster != wanted.cluster,
-                conduct.test != test,
+                conduct.test.as_deref() != test.as_deref().map(|test| test.trim_start_matches(SHARED_TEST)),
                 own.other_version != wanted.other_version,
                 programs.fixed_settings(&case.spec) != signature.settings,
                 case.expect.leniency(),
@@ -446,14 +451,18 @@ impl<'a> Triage<'a> {
                 continue;
             }
 
-            let can_shrink =
-                |occurrence: &Occurrence| occurrence.run.is_some() && !self.time_for(occurrence).is_zero();
+            let can_shrink = |occurrence: &Occurrence| {
+                occurrence.run.is_some()
+                    && !occurrence.reproduction.retired
+                    && !self.time_for(occurrence).is_zero()
+            };
             // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night
             // has stopped. A run of the search comes before a test, because its acceptance needs the faults.
             let with_run = failure.new.into_iter().filter(can_shrink);
             if let Some(smallest) = with_run.min_by_key(|it| {
                 (
                     it.source == RunPurpose::Calibration,
+                    it.is_shared,
                     it.test().is_some(),
                     it.fixed.len(),
                     it.lead().faults.len(),

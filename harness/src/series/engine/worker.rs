@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use checkers::Verdict;
+use checkers::{UnknownReason, Verdict};
 use parking_lot::Mutex;
 use systems::error::{Error, Result};
 
@@ -23,16 +23,17 @@ use super::options::SeriesOptions;
 use super::policy::Policy;
 use super::prepare::PreparedCase;
 use crate::failures::RunPurpose;
+use crate::os::is_disk_full;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Timeout};
 use crate::reproduce::replay::Sought;
 use crate::results::evidence::read_evidence;
-use crate::results::symptom::{GroupKey, symptoms, system_of};
+use crate::results::symptom::{GroupKey, SymptomKind, symptoms, system_of};
 use crate::run::calibrate::Calibrator;
 use crate::run::{Until, cached_timers, child, warn};
 use crate::search::Coverage;
 use crate::series::journal::tally::Tally;
-use crate::series::journal::test_result::{ControlTally, TestState};
+use crate::series::journal::test_result::TestState;
 use crate::series::journal::{RunEntry, SeriesJournal, examples};
 use crate::series::suite::Entry;
 
@@ -195,9 +196,18 @@ impl<'a> Worker<'a> {
 
         match ran.transpose().map(|ran| self.add_run(ran?, source, &mut record)) {
             Some(Ok(())) => {}
-            // The planted bug may be the cause, so the error is neither the system's nor that of the series.
-            Some(Err(error)) if job.is_control && !error.is_accident() => {
-                record.tally.control = ControlTally { runs: 1, in_vain: 1, outcome: None };
+            // The record of a control has the planted bug, so only the error itself counts.
+            Some(Err(error)) if job.is_control => {
+                record.tally.errors.insert(format!("its control, seed {seed}: {}", without_prefix(&error)));
+                if let Some(base) = self.cases[case].config() {
+                    self.observe_error(
+                        case,
+                        &Error { run: None, ..error },
+                        base,
+                        source,
+                        &Sought::default(),
+                    )?;
+                }
             }
             Some(Err(error)) => {
                 let text = format!("seed {seed}: {}", without_prefix(&error));
@@ -211,6 +221,11 @@ impl<'a> Worker<'a> {
             }
             None => record.tally.cut_short = 1,
         }
+
+        let shortage = SymptomKind::Unknown(UnknownReason::Shortage);
+        let was_short = record.tally.doubts().any(|group| group.id.symptom.kind == shortage)
+            || is_disk_full(&self.journal.directory);
+        record.tally.has_met_shortage = was_short && record.tally.invalid == 0;
 
         if record.tally.cut_short > 0 {
             // Without a number, the run does not count as done, so a series that is resumed with a higher
@@ -278,7 +293,7 @@ impl<'a> Worker<'a> {
             || has_needed_failure
             // The report names the plan of a run that has not staged its test.
             || !tally.attempts.is_empty()
-            || tally.control.in_vain > 0
+            || (plan.is_control && tally.control.outcome.is_none())
             || self.options.keeps_runs
             || self.cases[record.case].conduct.keeps_runs;
 

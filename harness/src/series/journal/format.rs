@@ -124,7 +124,7 @@ pub(crate) fn migrate_header(header: &mut Map<String, Json>) {
 fn add_promises(header: &mut Map<String, Json>) {
     for entry in header.get_mut("entries").and_then(Json::as_array_mut).into_iter().flatten() {
         let name = entry["test"].as_str().filter(|_| entry["is-built-in"] == true);
-        let file = name.and_then(|name| TestFile::built_in(name, Wanted::SAMPLE)?.pop());
+        let file = name.and_then(|name| TestFile::built_in(name, Wanted::Sample)?.pop());
         let Some(promise) = file.and_then(|file| file.rules[0].promise) else { continue };
         for rule in entry["tests"].as_array_mut().into_iter().flatten().filter_map(Json::as_object_mut) {
             rule.insert("promise".to_owned(), json!(promise));

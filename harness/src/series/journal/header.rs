@@ -8,7 +8,8 @@ use systems::error::{Error, Result};
 
 use super::shard::Shard;
 use crate::results::run_dir::start_of_day;
-use crate::series::suite::{Entry, SuiteCommand};
+use crate::series::suite::{Entry, Selection, SuiteCommand};
+use crate::spec::RunSpec;
 
 /// All that the results depend on. A journal is resumed only if its header is unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,12 +39,21 @@ pub(crate) struct SeriesHeader {
     /// For a suite with tests, what a command needs to rerun some of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<SuiteCommand>,
+    /// What is left out, if the command line has selected only some entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Selection>,
 }
 
 impl SeriesHeader {
     /// Whether the label is a date.
     pub(crate) fn is_night(&self) -> bool {
         first_seed(&self.label).is_ok()
+    }
+
+    /// The name by which failures know the system that these options select.
+    pub(crate) fn system_name<'a>(&'a self, system: &'a RunSpec) -> &'a str {
+        let option = system.cluster.system.as_deref().unwrap_or_default();
+        self.systems.get(option).map_or(option, String::as_str)
     }
 
     pub(super) fn has_code_of(&self, other: &Self) -> bool {
@@ -58,6 +68,7 @@ impl SeriesHeader {
             || self.entries != other.entries
             || self.saved != other.saved
             || self.command != other.command
+            || self.selection != other.selection
         {
             "the entries"
         } else if self.shard.of != other.shard.of {

@@ -76,8 +76,12 @@ impl Journals {
         }
 
         let saved_by_others = self.observations.saved.clone();
-        for line in lines {
+        // Each resumption begins with an `End` line.
+        let resumed = lines.iter().rev().skip(1).position(|line| matches!(line, JournalLine::End(_)));
+        let last_attempt = resumed.map_or(0, |later| lines.len() - 1 - later);
+        for (position, line) in lines.into_iter().enumerate() {
             match line {
+                JournalLine::Run(record) if record.tally.has_met_shortage && position < last_attempt => {}
                 JournalLine::Run(mut record) => {
                     for run in record.tally.samples.values_mut().flat_map(|sample| &mut sample.run) {
                         *run = directory.join(&run);

@@ -238,6 +238,7 @@ impl SeriesJournal {
         let mut done = Vec::new();
         for line in lines {
             match line {
+                JournalLine::Run(record) if record.tally.has_met_shortage => {}
                 JournalLine::Run(record) => done.push(*record),
                 JournalLine::Failures(observation) => self.observations().add(observation),
                 JournalLine::Header(_)

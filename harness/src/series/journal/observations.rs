@@ -46,7 +46,10 @@ pub(crate) struct Observations {
     pub earlier: BTreeMap<String, Occurrence>,
     pub new: BTreeMap<String, Occurrence>,
     pub replays: BTreeMap<String, Replays>,
+    /// The systems that have failures or regression scenarios, but no entry.
     pub retired: BTreeSet<String>,
+    /// The same for a night of selected entries, which cannot tell whether a system has left the suite.
+    pub unselected: BTreeSet<String>,
     pub remarks: BTreeMap<String, String>,
     pub comparisons: BTreeMap<String, String>,
     pub spent: Duration,
@@ -94,6 +97,25 @@ impl Observations {
             example.reproduction.retired |= self.retired.contains(&example.system);
         }
         all
+    }
+
+    /// The occurrences of shared runs whose tests have not all run alone, as far as is known here.
+    pub(crate) fn unsettled(&self, tonight: &str) -> Vec<Occurrence> {
+        let all = || self.earlier.values().chain(self.new.values());
+        let shared = all().filter(|occurrence| !occurrence.awaits.is_empty() && !occurrence.is_explained);
+        shared.map(|occurrence| occurrence.beside(all(), &self.saved, tonight)).collect()
+    }
+
+    /// Makes final what the lone runs have shown about shared ones, so that no later run can explain them.
+    pub(crate) fn settle(&mut self, tonight: &str, has_run: &dyn Fn(&str) -> bool) {
+        for mut occurrence in self.unsettled(tonight) {
+            if occurrence.is_explained || occurrence.awaits.iter().all(|case| has_run(case)) {
+                occurrence.awaits.clear();
+                let map =
+                    if self.new.contains_key(&occurrence.id) { &mut self.new } else { &mut self.earlier };
+                map.insert(occurrence.id.clone(), occurrence);
+            }
+        }
     }
 
     /// The replays of an open failure. Shrinking may have given it another example since.

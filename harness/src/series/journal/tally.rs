@@ -15,7 +15,7 @@ use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
-use super::test_result::{Attempt, ControlTally, TestResults};
+use super::test_result::{Attempt, ControlTally, TestResults, TestState};
 use crate::failures::SymptomKey;
 use crate::plan::{Timeout, TimerRemark};
 use crate::results::findings::SavedFindings;
@@ -83,6 +83,10 @@ pub(crate) struct Tally {
     /// The number of runs that were stopped early without a failure. They are not among `runs`, and cover
     /// nothing.
     pub cut_short: u64,
+    /// For a single run: whether the machine was short of disk space or of another resource. A series that
+    /// resumes repeats such a run, and forgets its result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_met_shortage: bool,
     /// The errors of the runs in which the harness itself failed.
     pub errors: BTreeSet<String>,
 }
@@ -224,6 +228,10 @@ impl Tally {
     /// The noise that counts against the case. All other symptoms are reported as failures.
     pub(crate) fn doubts(&self) -> impl Iterator<Item = &RunGroup> {
         self.failures.iter().filter(|group| group.id.symptom.is_noise())
+    }
+
+    pub(crate) fn has_failed_test(&self) -> bool {
+        self.test_results.values().any(|result| result.state == TestState::Failed)
     }
 
     /// Returns the promises that none of the runs has checked.

@@ -10,7 +10,7 @@
 //! | not staged | no run has done that |
 //! | skipped | no run can |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use evidence::Observable;
@@ -43,7 +43,7 @@ pub(crate) enum Feature {
     Switch(String),
     Lease,
     ReadsWithoutLease,
-    /// A lease that tolerates a slow clock.
+    /// A lease that tolerates a slow clock. Only older journals have this.
     ClockDrift,
     SmallCluster,
     Snapshots,
@@ -72,9 +72,11 @@ pub(crate) struct Attempt {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ControlTally {
     pub runs: u64,
-    /// Those of them that have shown no violation, although no chance has spoiled their script.
-    pub in_vain: u64,
+    /// What they have shown about the first rule of the test.
     pub outcome: Option<ControlOutcome>,
+    /// The statements of the other rules whose checks have reported the planted bug.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub also_caught: BTreeSet<String>,
 }
 
 /// How a control has shown that its test has power on a store, the weakest way first.
@@ -95,7 +97,7 @@ impl ControlTally {
 
     pub(super) fn add(&mut self, other: &Self) {
         self.runs += other.runs;
-        self.in_vain += other.in_vain;
+        self.also_caught.extend(other.also_caught.iter().cloned());
         self.outcome = self.outcome.max(other.outcome);
     }
 }
@@ -118,6 +120,9 @@ pub(crate) enum TestState {
     /// The series has ended before the first run of the test, or its system could not start.
     #[strum(to_string = "not run")]
     NotRun,
+    /// The test has passed, but the series has ended before its control. Only reports have this state.
+    #[strum(to_string = "awaiting a control")]
+    AwaitsControl,
     #[strum(to_string = "not staged")]
     NotStaged,
     Passed,

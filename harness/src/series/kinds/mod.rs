@@ -35,7 +35,9 @@ pub(crate) use comparison::{CounterRow, DECISIVE, PairCounts};
 pub(crate) use medians::{MEDIANS, interval};
 pub(crate) use outcome::CaseOutcome;
 pub(crate) use skip::Skip;
-pub(crate) use test::{Part, PromiseResult, PromiseState, RuleResult, judge_parts, promises};
+pub(crate) use test::{
+    CheckedRun, PromiseResult, PromiseState, PromiseTest, RuleResult, complete_samples, judge_parts, promises,
+};
 
 impl Kind {
     pub(crate) fn questions(&self) -> &dyn Questions {

@@ -7,11 +7,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use nemesis::script::{Injection, Line};
+use systems::System;
 use systems::error::Error;
 
 use crate::series::journal::test_result::{Feature, TestResult, TestState};
 use crate::series::suite::Case;
-use crate::spec::faults::{check_learners, check_support};
+use crate::spec::faults::{check_learners, check_support, opt_in_reason};
 use crate::spec::scenario::{self, Scenario};
 
 #[derive(Clone, Debug)]
@@ -35,7 +36,8 @@ pub(crate) enum Skip {
         is_measured: bool,
     },
     HasLease,
-    NoClockDrift,
+    /// The description lists this fault of the test under `[opt_in_faults]`.
+    OptInFault(&'static str),
     RedirectsWrites,
     /// The description needs these fields.
     NoEvidence(String),
@@ -63,12 +65,13 @@ impl Skip {
     fn feature(&self) -> Option<Feature> {
         match self {
             Self::FixedSwitch { field, .. } => Some(Feature::Switch((*field).to_owned())),
-            Self::UnsupportedFault { name, .. } => Some(Feature::Fault((*name).to_owned())),
+            Self::UnsupportedFault { name, .. } | Self::OptInFault(name) => {
+                Some(Feature::Fault((*name).to_owned()))
+            }
             Self::NoSnapshots => Some(Feature::Snapshots),
             Self::NoLease { .. } => Some(Feature::Lease),
             Self::HasLease => Some(Feature::ReadsWithoutLease),
             Self::RedirectsWrites => Some(Feature::Forwarding),
-            Self::NoClockDrift => Some(Feature::ClockDrift),
             Self::NoPromise(checker) => Some(Feature::Check((*checker).to_owned())),
             Self::TooFewNodes(_) => Some(Feature::SmallCluster),
             Self::NoEvidence(_)
@@ -102,7 +105,7 @@ impl fmt::Display for Skip {
             Self::NoLease { is_measured: false } => f.write_str("the description states no `settings.lease_reads`"),
             Self::HasLease => f.write_str("reads use a lease, which has tests of its own"),
             Self::RedirectsWrites => f.write_str("followers redirect writes, or refuse them"),
-            Self::NoClockDrift => f.write_str("the description lists `clock-rate` under [opt_in_faults]"),
+            Self::OptInFault(name) => write!(f, "the description rules out `{name}` under [opt_in_faults]"),
             Self::NoEvidence(fields) => write!(f, "the description needs {fields}"),
             Self::NoPromise(checker) => {
                 write!(f, "the system does not make the promise of the check {checker}")
@@ -154,18 +157,29 @@ pub(super) fn check_switches(case: &Case) -> Result<(), Skip> {
     Ok(())
 }
 
-/// Fails if the system supports none of the alternatives of some line of the case's scenarios.
+/// Fails if the system lacks the support for a fault that the case must inject.
 pub(super) fn check_faults(case: &Case) -> Result<(), Skip> {
     let Ok((system, _)) = case.spec.cluster.system() else { return Ok(()) };
-    let refusal = |line: &Line| {
-        let Line::Inject(Injection { fault, params, .. }, _) = line else { return None };
+    check_injections(case, |Injection { fault, params, .. }| {
         let refusal = check_support(fault, system).and(check_learners(params, system)).err()?;
         Some(Skip::UnsupportedFault { name: fault.name, refusal: refusal.into() })
-    };
+    })
+}
 
+/// Fails if the description says that the system does not tolerate a fault that the case must inject.
+pub(super) fn check_opt_in(case: &Case, system: &System) -> Result<(), Skip> {
+    check_injections(case, |Injection { fault, .. }| {
+        let is_listed = opt_in_reason(fault, system).is_some() && fault.opt_in_reason.is_none();
+        is_listed.then_some(Skip::OptInFault(fault.name))
+    })
+}
+
+/// Fails if there is a `refusal` for each alternative of some line of the case's scenarios.
+fn check_injections(case: &Case, refusal: impl Fn(&Injection) -> Option<Skip>) -> Result<(), Skip> {
+    let of_line = |line: &Line| if let Line::Inject(injection, _) = line { refusal(injection) } else { None };
     for scenario in scenarios(case) {
         for alternatives in &scenario.lines {
-            if let Some(mut all) = alternatives.iter().map(refusal).collect::<Option<Vec<_>>>() {
+            if let Some(mut all) = alternatives.iter().map(of_line).collect::<Option<Vec<_>>>() {
                 return Err(all.remove(0));
             }
         }

@@ -60,20 +60,13 @@ pub(crate) struct Books {
 }
 
 impl Books {
-    /// Opens the books, and returns the failures. These include the ones in the local nightly state, which
-    /// shards on other machines may have lacked.
+    /// Opens the books, and returns the failures, which include the untested promises.
     pub(crate) fn open(
         header: &SeriesHeader,
         earlier: NightlyState,
         promises: &[PromiseResult],
         observations: &mut Observations,
     ) -> (Self, Vec<Failure>) {
-        for occurrence in earlier.occurrences.values().chain(&earlier.recovered) {
-            observations.add(Observation::Earlier(occurrence.clone().into()));
-        }
-        for loss in earlier.new_losses(&header.label) {
-            observations.add(Observation::Occurred(loss.into()));
-        }
         for promise in promises.iter().filter(|_| header.is_night()) {
             let closed = observations.saved.closed();
             if let Some(occurrence) = untested::occurrence(header, promise, promises, &earlier.nights, closed)
@@ -90,7 +83,13 @@ impl Books {
             }
         }
 
-        let applicable = promises.iter().filter(|promise| promise.state != PromiseState::NotApplicable);
+        // A few selected tests must not excuse the next whole night.
+        let applicable = promises
+            .iter()
+            .filter(|promise| {
+                promise.state_by_tests != PromiseState::NotApplicable && !promise.tests.is_empty()
+            })
+            .filter(|promise| promise.unselected == 0 || !promise.is_tested());
         let promises =
             applicable.map(|promise| (untested::key(header, promise), promise.is_tested())).collect();
         let tonight = Night { night: header.label.clone(), promises, ..Night::default() };
@@ -122,14 +121,15 @@ impl Books {
 
     /// Adds what tonight has shown about each acceptance and each regression scenario.
     fn add_committed(&mut self, observations: &Observations, is_whole: bool) {
-        let Observations { saved, new, earlier, retired, .. } = observations;
+        let Observations { saved, new, earlier, retired, unselected, .. } = observations;
         for (file, acceptance) in &saved.acceptances {
             let is_matched = |occurrence: &&Occurrence| {
                 occurrence.violations.iter().any(|violation| {
                     acceptance.mismatches(occurrence, violation, &self.tonight.night).is_empty()
                 })
             };
-            let matches = count_runs(new.values().filter(is_matched));
+            let matches =
+                count_runs(new.values().filter(|occurrence| !occurrence.is_explained).filter(is_matched));
             self.acceptances.push(AcceptanceResult {
                 file: file.clone(),
                 acceptance: acceptance.clone(),
@@ -140,7 +140,7 @@ impl Books {
         for (file, regression) in &saved.regressions {
             let replays = observations.replays_of(&regression_name(file, regression));
             let system = &regression.signature.system;
-            if replays.0.is_empty() && regression.reproduction.retired {
+            if replays.0.is_empty() && (regression.reproduction.retired || unselected.contains(system)) {
                 continue;
             }
             if replays.0.is_empty() && retired.contains(system) {
@@ -190,6 +190,14 @@ impl Books {
             }
         }
         occurrences.values().try_for_each(|occurrence| self.earlier.write(occurrence))?;
+        // The state has got the failures of shared runs at once. The summary of an earlier night may name
+        // one.
+        for explained in observations.new.values().filter(|occurrence| occurrence.is_explained) {
+            self.earlier.remove(explained)?;
+        }
+        for explained in observations.earlier.values().filter(|occurrence| occurrence.is_explained) {
+            self.earlier.write(explained)?;
+        }
         if is_whole { self.earlier.write_night(&self.tonight) } else { Ok(()) }
     }
 }

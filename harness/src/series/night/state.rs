@@ -15,10 +15,11 @@
 //! a failure of its own, which a commit closes like any other. Only the file of a newer version is an error.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use systems::error::Result;
+use systems::error::{Error, Result};
 
 use crate::failures::{
     Failure, FaultNames, Occurrence, Reproduction, SavedViolation, State, SymptomKey, is_toml,
@@ -31,6 +32,7 @@ use crate::results::locate::reports_in;
 use crate::search::Coverage;
 use crate::series::engine::NightlyOptions;
 use crate::series::journal::encode::{digest, json};
+use crate::series::journal::observations::{Observation, Observations};
 use crate::series::suite::NIGHTLY;
 
 /// All nights together store this many occurrences of a failure, and beyond them only distinct ones of an
@@ -167,8 +169,18 @@ impl NightlyState {
         !self.losses.is_empty()
     }
 
+    /// Adds its failures to those of a series, whose shards on other machines may have lacked them.
+    pub(crate) fn add_to(&self, observations: &mut Observations, tonight: &str) {
+        for occurrence in self.occurrences.values().chain(&self.recovered) {
+            observations.add(Observation::Earlier(occurrence.clone().into()));
+        }
+        for loss in self.new_losses(tonight) {
+            observations.add(Observation::Occurred(loss.into()));
+        }
+    }
+
     /// Returns an occurrence for each loss that no earlier night has noticed.
-    pub(crate) fn new_losses(&self, tonight: &str) -> Vec<Occurrence> {
+    fn new_losses(&self, tonight: &str) -> Vec<Occurrence> {
         let mut losses = Vec::new();
         for (path, text) in &self.losses {
             let id = format!("lost {}", path.file_name().unwrap_or_default().display());
@@ -222,6 +234,14 @@ impl NightlyState {
             return Ok(());
         }
         named::write(&self.file_of(&occurrence.id), &occurrence)
+    }
+
+    pub(crate) fn remove(&self, occurrence: &Occurrence) -> Result<()> {
+        let path = self.file_of(&occurrence.id);
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io("delete", &path, &error)),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the IDs of the occurrences of a failure that this state must have. An accepted failure keeps

@@ -8,7 +8,7 @@ use super::state::Night;
 use crate::failures::{Occurrence, Reproduction, SavedViolation, SymptomKey};
 use crate::series::journal::SeriesHeader;
 use crate::series::journal::test_result::TestState;
-use crate::series::kinds::{PromiseResult, PromiseState};
+use crate::series::kinds::{PromiseResult, PromiseState, PromiseTest};
 
 /// A promise whose tests are not staged may have been tested in one of this number of nights before.
 const RECENT_NIGHTS: usize = 2;
@@ -17,12 +17,7 @@ const SEEDS_MIN: u64 = 3;
 
 /// The key of a promise in the summary of a night, which is also the ID of its occurrence.
 pub(crate) fn key(header: &SeriesHeader, promise: &PromiseResult) -> String {
-    format!("{} {}", system(header, promise), promise.name)
-}
-
-fn system<'a>(header: &'a SeriesHeader, promise: &'a PromiseResult) -> &'a str {
-    let option = promise.system.cluster.system.as_deref().unwrap_or_default();
-    header.systems.get(option).map_or(option, String::as_str)
+    format!("{} {}", header.system_name(&promise.system), promise.name)
 }
 
 /// Returns the occurrence for a promise, if it was not tested and no unlucky seed can be the reason. No
@@ -34,7 +29,9 @@ pub(crate) fn occurrence(
     earlier: &[Night],
     closed: BTreeSet<String>,
 ) -> Option<Occurrence> {
-    let (case, test) = promise.obstacle().filter(|_| promise.state == PromiseState::NotTested)?;
+    // An open violation of the promise makes the night red already, and says more.
+    let is_untested = promise.state_by_tests == PromiseState::NotTested && !promise.has_open_failure;
+    let PromiseTest { case, row: test, .. } = promise.obstacle().filter(|_| is_untested)?;
     let id = key(header, promise);
     let recent: Vec<_> =
         earlier.iter().rev().take(RECENT_NIGHTS).filter_map(|night| night.promises.get(&id)).collect();
@@ -42,6 +39,7 @@ pub(crate) fn occurrence(
     let may_be_unlucky = test.misses < SEEDS_MIN && recent.is_empty() && has_tested_others;
     let is_open = match test.result.state {
         TestState::Skipped => true,
+        _ if test.is_powerless => true,
         TestState::NotStaged => !recent.contains(&&true) && !may_be_unlucky,
         // The end of the budget or an error has kept it from running, and fails the night by itself.
         _ => false,
@@ -58,7 +56,7 @@ pub(crate) fn occurrence(
     is_open.then(|| Occurrence {
         history: id.clone(),
         id,
-        system: system(header, promise).to_owned(),
+        system: header.system_name(&promise.system).to_owned(),
         night: header.label.clone(),
         despite: closed,
         case: case.clone(),

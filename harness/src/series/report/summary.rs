@@ -33,6 +33,7 @@ use crate::series::journal::merge::Journals;
 use crate::series::journal::missing_faults::MissingFaults;
 use crate::series::journal::observations::Observations;
 use crate::series::journal::tally::{Sample, Tally};
+use crate::series::journal::test_result::TestState;
 use crate::series::journal::{SeriesHeader, Shard};
 use crate::series::kinds::{
     CaseOutcome, CaseReport, CounterRow, EntryReport, EntryRuns, PromiseResult, PromiseState, RuleResult,
@@ -141,8 +142,19 @@ impl SeriesSummary {
             }
         }
 
-        let promises = promises_of(&header, &cases, &tallies);
-        let (books, failures) = Books::open(&header, nightly_state, &promises, &mut journals.observations);
+        let observations = &mut journals.observations;
+        nightly_state.add_to(observations, &header.label);
+        if header.selection.is_some() {
+            observations.unselected = std::mem::take(&mut observations.retired);
+        }
+        let has_run =
+            |name: &str| cases.iter().zip(&tallies).any(|(case, tally)| case.name == name && tally.runs > 0);
+        observations.settle(&header.label, &has_run);
+
+        let violated = observations.failures(&header.label);
+        fail_tests(&header, &cases, &mut tallies, &violated);
+        let promises = promises_of(&header, &cases, &tallies, &violated);
+        let (books, failures) = Books::open(&header, nightly_state, &promises, observations);
         let mut summary = Self {
             verdict: SeriesVerdict::Valid,
             status: Exit::Success,
@@ -167,7 +179,6 @@ impl SeriesSummary {
         }
         summary.add_searches(journals.grids);
         summary.assign_failures();
-        summary.break_violated_promises();
         summary.decide();
         Ok(summary)
     }
@@ -235,21 +246,6 @@ impl SeriesSummary {
             for (nth, case) in self.cases.iter_mut().enumerate() {
                 if has(case) || (is_orphan && nth == 0) {
                     case.failures.push(position);
-                }
-            }
-        }
-    }
-
-    /// A promise has not held if any run of its system has violated it, whatever its own tests have shown.
-    fn break_violated_promises(&mut self) {
-        for case in &self.cases {
-            let occurrences =
-                case.failures.iter().flat_map(|&position| self.failures[position].occurrences());
-            let own = occurrences.filter(|occurrence| occurrence.case == case.name);
-            for violation in own.flat_map(|occurrence| &occurrence.violations) {
-                let Ok(kind) = violation.symptom.kind.parse() else { continue };
-                for promise in &mut self.promises {
-                    promise.note_violation(&case.case, kind);
                 }
             }
         }
@@ -332,12 +328,49 @@ impl SeriesSummary {
     }
 }
 
-fn promises_of(header: &SeriesHeader, cases: &[Case], tallies: &[Tally]) -> Vec<PromiseResult> {
+/// Fails each test that has had a violation in a run without a result, such as a control or a killed run.
+///
+/// Which test meets the violation of a shared run depends on the shards. So that counts against no promise
+/// but the one that it contradicts, and fails only a test that has no promise.
+fn fail_tests(header: &SeriesHeader, cases: &[Case], tallies: &mut [Tally], failures: &[Failure]) {
+    for (case, tally) in cases.iter().zip(tallies).filter(|(_, tally)| !tally.has_failed_test()) {
+        let Some(test) = header.entries[case.entry].test() else { continue };
+        let mut own =
+            failures.iter().flat_map(|failure| &failure.new).filter(|own| own.is_of_test_in(&case.name));
+        let counts = |own: &&Occurrence| {
+            own.verdict() == Verdict::Invalid && !(own.is_shared && test.rules[0].promise.is_some())
+        };
+        if let Some(own) = own.find(counts) {
+            let failed = TestState::Failed.because(&own.lead().title);
+            tally.test_results.extend(test.rules.iter().map(|rule| (rule.statement.clone(), failed.clone())));
+        }
+    }
+}
+
+fn promises_of(
+    header: &SeriesHeader,
+    cases: &[Case],
+    tallies: &[Tally],
+    failures: &[Failure],
+) -> Vec<PromiseResult> {
     let mut tests = Vec::new();
     for (case, tally) in cases.iter().zip(tallies).filter(|_| header.shard == Shard::WHOLE) {
         tests.extend(header.entries[case.entry].test().map(|test| (case, test.results_of(tally))));
     }
-    promises(tests.iter().map(|(case, rules)| (*case, &rules[..])))
+
+    // The case of an earlier night's failure may have been renamed, or not be selected.
+    let system_of = |occurrence: &Occurrence| {
+        let own = cases.iter().find(|case| case.name == occurrence.case).map(Case::system);
+        own.or_else(|| {
+            cases.iter().map(Case::system).find(|system| header.system_name(system) == occurrence.system)
+        })
+    };
+    let mut all = promises(&tests, failures, &system_of);
+    for result in &mut all {
+        let selection = header.selection.as_ref();
+        result.unselected = selection.map_or(0, |selection| selection.left_out(&result.system, &result.name));
+    }
+    all
 }
 
 /// Writes each failure as its example, with its [`hits`] and what is [`Listed`].

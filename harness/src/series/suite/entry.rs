@@ -32,6 +32,10 @@ pub(crate) struct Entry {
     /// Whether each parameter that the user has not set gets the first of its values to `try`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub small_limits: bool,
+    /// Whether it is a combination outside of the sample, which only [some
+    /// stores](crate::series::complete_samples) need.
+    #[serde(skip)]
+    pub is_spare: bool,
     #[serde(flatten)]
     pub kind: Kind,
 }
@@ -70,7 +74,20 @@ impl From<EntryTable> for Entry {
 
         let EntryTable { name, about, run, vary, controls, runs, seed, weight, .. } = table;
         let EntryTable { prefers_stepping, small_limits, .. } = table;
-        Self { name, about, run, vary, controls, runs, seed, weight, prefers_stepping, small_limits, kind }
+        Self {
+            name,
+            about,
+            run,
+            vary,
+            controls,
+            runs,
+            seed,
+            weight,
+            prefers_stepping,
+            small_limits,
+            is_spare: false,
+            kind,
+        }
     }
 }
 
@@ -208,7 +225,7 @@ impl Entry {
         }
     }
 
-    pub(super) fn cases(&self, position: usize) -> Result<Vec<Case>> {
+    pub(crate) fn cases(&self, position: usize) -> Result<Vec<Case>> {
         self.expand(position).map_err(|error| error.within(format!("entry {}", self.name)))
     }
 

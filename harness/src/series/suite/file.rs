@@ -9,7 +9,8 @@ use systems::names;
 
 use super::entry::{Entry, cases};
 use super::{Suite, folder};
-use crate::spec::{ClusterSpec, RunSpec, test_file};
+use crate::spec::test_file::{self, Wanted};
+use crate::spec::{ClusterSpec, RunSpec};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -24,7 +25,7 @@ struct SuiteFile {
 }
 
 /// Parses the text of a file in this `directory`.
-pub(super) fn parse(name: &str, text: &str, directory: &Path) -> Result<Suite> {
+pub(super) fn parse(name: &str, text: &str, directory: &Path, wanted: Wanted<'_>) -> Result<Suite> {
     let help =
         "`harness init` writes an example of a suite; the description of a system belongs after --system";
     let SuiteFile { about, saved, include, defaults, entries } =
@@ -38,7 +39,7 @@ pub(super) fn parse(name: &str, text: &str, directory: &Path) -> Result<Suite> {
         let defaults = Entry::from_tables(defaults, Map::new())?;
         let systems = systems(&entries, &defaults)?;
         for item in &include {
-            let tests = included(item, directory).map_err(|error| error.within("include"))?;
+            let tests = included(item, directory, wanted).map_err(|error| error.within("include"))?;
             entries.extend(tests.into_iter().map(|test| for_systems(test, &defaults.run, &systems)));
         }
     }
@@ -48,8 +49,8 @@ pub(super) fn parse(name: &str, text: &str, directory: &Path) -> Result<Suite> {
 }
 
 /// Returns the tests that an item of `include` names, under their full names.
-fn included(item: &str, directory: &Path) -> Result<Vec<Entry>> {
-    let Some(suite) = folder::find(item, directory, test_file::Wanted::SAMPLE)? else {
+fn included(item: &str, directory: &Path, wanted: Wanted<'_>) -> Result<Vec<Entry>> {
+    let Some(suite) = folder::find(item, directory, wanted)? else {
         if item.contains(['.', '/']) {
             let path = directory.join(item);
             return Err(Error::usage(format!("{} is neither a folder of tests nor a test", path.display()))

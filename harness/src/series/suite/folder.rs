@@ -99,6 +99,7 @@ fn read_test(path: &Path, wanted: Wanted<'_>) -> Result<Vec<Entry>> {
 
 fn entry(file: TestFile, is_built_in: bool) -> Entry {
     let name = file.with_combination(file.short_name());
+    let is_spare = !file.is_in_sample;
     let TestFile { name: test, combination, rules, requires, features, control, runs, small_limits, .. } =
         file;
     Entry {
@@ -108,6 +109,7 @@ fn entry(file: TestFile, is_built_in: bool) -> Entry {
         // In stepped time, one late or missing timeout is a proof.
         prefers_stepping: true,
         small_limits,
+        is_spare,
         kind: Kind::Test(Test { test, combination, rules, requires, features, control, is_built_in }.into()),
         ..Entry::default()
     }

@@ -10,6 +10,7 @@ mod file;
 mod folder;
 mod kind;
 mod rule;
+mod selection;
 mod situation;
 #[cfg(test)]
 mod tests;
@@ -21,10 +22,11 @@ use systems::error::Result;
 use systems::names;
 
 use crate::spec::RunSpec;
-use crate::spec::test_file::{self, Wanted, is_selected};
+use crate::spec::test_file::{self, Wanted};
 pub(crate) use entry::{Case, Entry, cases};
 pub(crate) use expect::Expect;
 pub(crate) use kind::{Comparison, Expectation, Kind, Test};
+pub(crate) use selection::Selection;
 pub(crate) use situation::Situation;
 
 /// The name and the text of the default night, which `harness init` copies.
@@ -38,6 +40,8 @@ pub(crate) struct Suite {
     /// The directory of accepted and closed failures, and of saved runs, which are checked again.
     pub saved: Option<PathBuf>,
     pub entries: Vec<Entry>,
+    /// The entries that the command line has left out.
+    pub unselected: Vec<Entry>,
     /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not
     /// run, and is no usage error.
     pub is_built_in: bool,
@@ -67,12 +71,12 @@ impl Suite {
 
     /// Returns the built-in suite with this name, or reads a folder of tests, one test, or a suite file.
     pub(crate) fn find(text: &str) -> Result<Self> {
-        Self::read(text, Wanted::SAMPLE)
+        Self::read(text, Wanted::Sample)
     }
 
     fn read(text: &str, wanted: Wanted<'_>) -> Result<Self> {
         if text == NIGHTLY.0 {
-            let suite = file::parse(text, NIGHTLY.1, Path::new(""))?;
+            let suite = file::parse(text, NIGHTLY.1, Path::new(""), wanted)?;
             return Ok(Self { is_built_in: true, may_name_programs: false, ..suite });
         }
 
@@ -86,13 +90,13 @@ impl Suite {
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let name = if names::is_plain_name(&name) { &name } else { "suite" };
         let content = systems::file::read(path)?;
-        file::parse(name, &content, &path.with_file_name("")).map_err(|error| error.within(text))
+        file::parse(name, &content, &path.with_file_name(""), wanted).map_err(|error| error.within(text))
     }
 
-    /// Like [`find`](Self::find) and then [`select`](Self::select). A name with a slash, such as
-    /// `in-flight/*`, also selects combinations that are not in the sample.
+    /// Like [`find`](Self::find) and then [`select`](Self::select). The result still has the
+    /// [spare](Entry::is_spare) combinations.
     pub(crate) fn find_entries(text: &str, names: &[String]) -> Result<Self> {
-        let mut suite = Self::read(text, Wanted::SampleAnd(names))?;
+        let mut suite = Self::read(text, Wanted::AllIfSelected(names))?;
         suite.select(names)?;
         Ok(suite)
     }
@@ -122,26 +126,16 @@ impl Suite {
         for (entry, _) in self.entries.iter_mut().zip(subjects).filter(|(_, is_subject)| *is_subject) {
             entry.run = given.over(&entry.run);
         }
-        self.nodes = given.cluster.nodes;
-    }
-
-    /// Keeps the entries that one of these names selects.
-    fn select(&mut self, wanted: &[String]) -> Result<()> {
-        if let Some(name) =
-            wanted.iter().find(|name| !self.entries.iter().any(|entry| is_selected(&entry.name, name)))
-        {
-            let known = self.entries.iter().map(|entry| &*entry.name);
-            return Err(names::unknown("entry", name, known, "--list"));
+        for entry in &mut self.unselected {
+            entry.run = given.over(&entry.run);
         }
-        self.entries
-            .retain(|entry| wanted.is_empty() || wanted.iter().any(|name| is_selected(&entry.name, name)));
-        Ok(())
+        self.nodes = given.cluster.nodes;
     }
 
     /// Replaces the variations of all entries by those of `--vary`.
     pub(crate) fn vary(&mut self, variations: &[String]) {
         if !variations.is_empty() {
-            self.entries.iter_mut().for_each(|entry| entry.vary_by(variations));
+            self.entries.iter_mut().chain(&mut self.unselected).for_each(|entry| entry.vary_by(variations));
         }
     }
 }

@@ -38,6 +38,11 @@ impl Rule {
         self.checks.iter().try_for_each(|check| parse_kind(check).map(drop))
     }
 
+    /// Those of its `needs` that are no counters.
+    pub(crate) fn situations(&self) -> impl Iterator<Item = Situation> {
+        self.needs.iter().filter_map(|name| name.parse().ok())
+    }
+
     /// The violations of which a run must have been able to show one.
     pub(crate) fn targets(&self) -> impl Iterator<Item = Target<'_>> {
         let kind = Some(ViolationKind::OutOfBounds);

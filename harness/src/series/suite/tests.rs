@@ -3,7 +3,7 @@
 use super::*;
 
 fn parse(text: &str) -> Result<Suite> {
-    file::parse("n", text, Path::new(""))
+    file::parse("n", text, Path::new(""), Wanted::Sample)
 }
 
 #[test]
@@ -183,7 +183,10 @@ fn a_test_with_alternatives_has_its_sample_and_any_combination_by_name() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     crate::os::write(&directory.path().join("mine/a.toml"), ALTERNATIVES).expect("it is writable");
     let folder = directory.path().join("mine").to_string_lossy().into_owned();
-    let selected = |name: &str| Suite::find_entries(&folder, &[name.to_owned()]).map(|suite| suite.entries);
+    let selected = |name: &str| {
+        let mut suite = Suite::find_entries(&folder, &[name.to_owned()])?;
+        crate::series::complete_samples(&mut suite).map(|()| suite.entries)
+    };
 
     let (sample, all) = (selected("a").expect("it is valid"), selected("a/*").expect("it is valid"));
     assert!((4..8).contains(&sample.len()) && all.len() == 8, "{} of {}", sample.len(), all.len());
@@ -270,4 +273,33 @@ fn an_entry_of_each_kind_is_read_back_from_a_journal() {
         let stored = serde_json::to_string(&entries).expect("JSON");
         assert_eq!(serde_json::from_str::<Vec<Entry>>(&stored).expect(&stored), entries);
     }
+}
+
+#[test]
+fn the_sample_has_each_pair_that_applies_to_the_store() {
+    let system = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/ordinary/kv.toml");
+    let mut suite = Suite::find_entries("raft", &["in-flight".to_owned()]).expect("it is built in");
+    suite.set_options(&RunSpec::with(|spec| spec.cluster.system = Some(system.to_owned())));
+    crate::series::complete_samples(&mut suite).expect("its cases are valid");
+
+    // The store has neither snapshots nor changes of members.
+    for progress in ["unsent", "minority", "majority"] {
+        let name = format!("in-flight/write+{progress}+deposed+appends");
+        assert!(suite.entries.iter().any(|entry| entry.name == name), "{name}");
+    }
+}
+
+#[test]
+fn a_promise_selects_its_tests_and_a_selection_counts_the_others() {
+    let left_out = |name: &str| {
+        let suite = Suite::find_entries("raft", &[name.to_owned()]).expect("it is built in");
+        let selection = suite.selection().expect("its cases are valid").expect("others are left out");
+        (
+            suite.entries.len(),
+            selection.left_out(&cases(&suite.entries).expect("valid")[0].system(), "durable-votes"),
+        )
+    };
+    let (all, missing) = left_out("durable-votes");
+    assert!(all > 5 && missing == 0);
+    assert_eq!(left_out("durable-vote"), (1, all - 1));
 }

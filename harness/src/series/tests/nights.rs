@@ -39,6 +39,7 @@ type Bug = (String, String);
 /// Opens the journal of a shard, and begins its night.
 pub(super) fn open(results: &Path, date: &str, shard: Shard, build: &str, entry: Entry) -> SeriesJournal {
     let header = SeriesHeader {
+        selection: None,
         systems: Default::default(),
         code: None,
         format: crate::formats::SERIES.number,

@@ -133,6 +133,22 @@ impl Disk {
         probe::sync_all(&self.root)
     }
 
+    /// Tells the disk whether its node is starting.
+    pub fn set_booting(&self, is_booting: bool) {
+        self.shared.lock().is_booting = is_booting;
+    }
+
+    /// Whether the node has written to a file other than a log while it was not
+    /// [starting](Self::set_booting).
+    pub fn has_changed_after_boot(&self) -> bool {
+        if !self.shared.lock().has_changed_after_boot {
+            // The kernel keeps the changes of a mapped file to itself until another process opens that file.
+            let data = self.files().into_keys().filter(|path| path.starts_with(DATA));
+            let _ = self.look(&data.collect::<Vec<_>>());
+        }
+        self.shared.lock().has_changed_after_boot
+    }
+
     /// Whether the FUSE server is running. If it has stopped, every call on the disk fails.
     pub fn is_served(&self) -> bool {
         self.session.as_ref().is_some_and(|session| !session.is_finished())
@@ -246,6 +262,10 @@ impl FaultyDisk for Disk {
         let (hits, still_slow) = {
             let mut state = self.shared.lock();
             let before = state.rules.delay_ms();
+            for (operation, inode) in std::mem::take(&mut state.postponed) {
+                // The file may have been deleted since.
+                let _ = super::serve::sync(&mut state.tree, operation, inode);
+            }
             (state.rules.disarm(id), state.rules.delay_ms() == before)
         };
         // Complete the delayed operations now, so that the disk works at its normal speed from now on.
@@ -276,6 +296,7 @@ impl FaultyDisk for Disk {
     fn lose_power(&self, mode: Mode, unsynced: Unsynced, rng: &mut Pcg32) -> Losses {
         let mut state = self.shared.lock();
         state.write_back();
+        state.postponed.clear();
         state.tree.lose_power(mode, unsynced, rng)
     }
 

@@ -128,6 +128,8 @@ pub enum DiskAction {
     FailAndForget(Errno),
     /// A sync succeeds but saves nothing, and the dirty pages are marked as clean.
     Lie,
+    /// A sync succeeds, but saves nothing until a rule is disarmed. After a power loss, it never does.
+    Postpone,
     /// A sync is delayed by this duration. The dirty pages are saved at the end of the delay.
     Delay(Duration),
     /// The operation is not executed. This operation and all later operations that change the disk wait until

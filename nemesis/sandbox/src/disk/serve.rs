@@ -156,6 +156,11 @@ impl FuseServer {
                 state.journal.record(operation, &path, 0, 0, OperationResult::Lied(dropped));
                 answer(Ok(()));
             }
+            Some(DiskAction::Postpone) => {
+                state.postponed.push((operation, number.0));
+                state.journal.record(operation, &path, 0, 0, OperationResult::Lied(0));
+                answer(Ok(()));
+            }
             None | Some(DiskAction::Fail(_) | DiskAction::Freeze) => {
                 answer(execute(&mut state, operation, &path, (0, 0), |tree| sync(tree, operation, number.0)));
             }
@@ -221,7 +226,7 @@ fn execute<T>(
     done
 }
 
-fn sync(tree: &mut Tree, operation: DiskOperation, number: u64) -> Result<(), Errno> {
+pub(super) fn sync(tree: &mut Tree, operation: DiskOperation, number: u64) -> Result<(), Errno> {
     match operation {
         DiskOperation::FsyncDirectory => tree.sync_directory(number),
         _ if *tree.get(number)?.path == *EVERYTHING => {
@@ -579,6 +584,7 @@ impl Filesystem for FuseServer {
                 return Ok(state.tree.write(number.0, offset, bytes)?);
             }
 
+            state.has_changed_after_boot |= !state.is_booting && !path.starts_with(PROBES);
             match flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
                 true => self.shared.admit_writeback(state, &path)?,
                 false => self.shared.admit(state, DiskOperation::Write, &path)?,

@@ -37,6 +37,12 @@ pub(super) struct DiskState {
     /// Whether the harness is writing, so that the rules do not apply.
     pub(super) are_faults_suspended: bool,
     pub(super) was_synced_after_boot: bool,
+    /// Whether the node is starting, and whether it has written to its data at any other time. Each start may
+    /// write a PID file.
+    pub(super) is_booting: bool,
+    pub(super) has_changed_after_boot: bool,
+    /// The [postponed](DiskAction::Postpone) syncs, each with its inode.
+    pub(super) postponed: Vec<(DiskOperation, u64)>,
     pub(super) journal: Journal,
     /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is
     /// not frozen.
@@ -81,6 +87,9 @@ impl SharedDisk {
             rules,
             are_faults_suspended: false,
             was_synced_after_boot: false,
+            is_booting: true,
+            has_changed_after_boot: false,
+            postponed: Vec::new(),
             journal,
             frozen_at: None,
             logs: Vec::new(),
@@ -150,9 +159,13 @@ impl SharedDisk {
         let (admission, result) = match decide(&mut state.rules, within) {
             None => return Ok(None),
             Some(DiskAction::Fail(errno)) => (Err(errno.into()), OperationResult::Failed),
-            Some(action @ (DiskAction::FailAndForget(_) | DiskAction::Lie | DiskAction::Delay(_))) => {
-                // `FailAndForget`, `Lie` and `Delay` affect only syncs. Other operations are executed
-                // normally.
+            Some(
+                action @ (DiskAction::FailAndForget(_)
+                | DiskAction::Lie
+                | DiskAction::Postpone
+                | DiskAction::Delay(_)),
+            ) => {
+                // These affect only syncs. Other operations are executed normally.
                 return Ok(is_sync.then_some(action));
             }
             Some(DiskAction::Freeze) => {

@@ -48,7 +48,7 @@ const SYNCS: Param = Param::number("syncs", [1, 1_000_000], &[1, 10, 100])
     .about("the minimum number of syncs without effect before the power is cut");
 
 const POWER: Param = Param::new("power", faults::Range::OptionalWord(&["kept"]))
-    .about("the nodes keep running, and all their syncs, also of directories, write nothing until the heal; a `power-loss` before that does the harm");
+    .about("the nodes keep running, and all their syncs, also of directories, take effect only at the heal; a `power-loss` before that does the harm");
 
 /// The time for which a disk lies with [`POWER`] before it gives up on a first sync. No run is that long.
 const KEPT_POWER_MAX: Duration = sandbox::disk::HANG;
@@ -125,7 +125,11 @@ fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
 /// from a true one, so no checksum defends it.
 fn keep_lying(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>) -> FaultResult {
     let operations = vec![DiskOperation::Fsync, DiskOperation::FsyncDirectory];
-    let armed = arm(cx, injection.targets, &DiskRule { operations, ..lie(injection.params) })?;
+    let armed = arm(
+        cx,
+        injection.targets,
+        &DiskRule { operations, action: DiskAction::Postpone, ..lie(injection.params) },
+    )?;
     let has_lied = cx.wait_for(KEPT_POWER_MAX, SYNCS_POLL, |cluster| {
         for &(node, id) in &armed {
             if disk(cluster, node)?.hits(id) > 0 {

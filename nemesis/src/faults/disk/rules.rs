@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::history::NodeId;
-use evidence::history::Source::{DiskJournal, DiskProbe, FilledDisk, Nemesis, UnusedPath};
+use evidence::history::Source::{DiskJournal, DiskProbe, FilledDisk, IdleDisk, Nemesis, UnusedPath};
 use evidence::text::wording::{Remark, Wording};
 use nix::errno::Errno;
 use parking_lot::Mutex;
@@ -204,7 +204,7 @@ fn shows(rule: &DiskRule, probe: &ProbeResults) -> bool {
             rule.operations.iter().any(fails)
         }
         DiskAction::Delay(delay) => probe.sync == Ok(()) && probe.sync_time >= delay,
-        DiskAction::Lie | DiskAction::Freeze => false,
+        DiskAction::Lie | DiskAction::Postpone | DiskAction::Freeze => false,
     }
 }
 
@@ -249,12 +249,13 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
     }
 
     // A probe makes up a file that matches, so it succeeds even if the pattern is misspelt. A fault on all
-    // files was in force although its node was idle, like a partition without traffic.
-    if let Some(path) = paths.values().next().map(Pattern::to_string)
-        && path != "*"
-        && all_hits == 0
-    {
-        cx.proof.note(UnusedPath.saw(format!("no operation on `{path}` was affected; check its `path`")));
+    // files was in force although its node was idle, but has tested nothing.
+    match paths.values().next().map(Pattern::to_string).filter(|_| all_hits == 0).as_deref() {
+        Some("*") => cx.proof.note(IdleDisk.saw("no operation was affected")),
+        Some(path) => {
+            cx.proof.note(UnusedPath.saw(format!("no operation on `{path}` was affected; check its `path`")));
+        }
+        None => {}
     }
 
     for (node, path) in paths {

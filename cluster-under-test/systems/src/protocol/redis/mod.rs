@@ -206,7 +206,8 @@ impl RedisClient {
             Op::Dequeue { key } => {
                 self.update(&["LPOP", key], |answer| Some(Reply::Dequeue { value: number(answer)? })).await
             }
-            // The harness rejects workloads with these operations before a run, because `supports` excludes them.
+            // The harness rejects workloads with these operations before a run, because `supports` excludes
+            // them.
             Op::Acquire { .. }
             | Op::Release { .. }
             | Op::Campaign { .. }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use nemesis::cluster::Disks;
+use nemesis::faults::Needs;
 use sandbox::disk::{self, Disk, FaultyDisk};
 use systems::error::{Error, Result};
 use systems::{NodeSpec, System};
@@ -25,6 +26,8 @@ const SYNC_US: [u64; 4] = [500, 1000, 2000, 4000];
 #[derive(Clone)]
 pub(crate) struct NodeDisks {
     disks: BTreeMap<NodeId, Arc<Disk>>,
+    /// A calibration has the disks, but no faults.
+    has_faults: bool,
     run: RunDir,
 }
 
@@ -36,7 +39,7 @@ impl NodeDisks {
                 disks.insert(node, Arc::new(mount_disk(plan, run, node)?));
             }
         }
-        Ok(Self { disks, run: run.clone() })
+        Ok(Self { disks, has_faults: plan.schedule.needs(Needs::Disks), run: run.clone() })
     }
 
     pub(crate) fn get(&self, node: NodeId) -> Option<&Arc<Disk>> {
@@ -64,6 +67,13 @@ impl NodeDisks {
         self.disks
             .values()
             .try_for_each(|disk| disk.sync().map_err(|error| Error::io("sync", &disk.data(), &error)))
+    }
+
+    /// Notes that a node serves, so that its further writes are no part of its boot.
+    pub(crate) fn end_boot(&self, node: NodeId) {
+        if let Some(disk) = self.get(node) {
+            disk.set_booting(false);
+        }
     }
 
     /// Copies the files and journals of all disks with fault injection into the run directory, because the
@@ -101,6 +111,10 @@ impl NodeDisks {
 impl Disks for NodeDisks {
     fn disk(&self, node: NodeId) -> Arc<dyn FaultyDisk> {
         Arc::clone(&self.disks[&node]) as Arc<dyn FaultyDisk>
+    }
+
+    fn are_faults_in_vain(&self) -> bool {
+        self.has_faults && !self.disks.values().any(|disk| disk.has_changed_after_boot())
     }
 }
 

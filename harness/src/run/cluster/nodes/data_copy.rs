@@ -2,9 +2,11 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use systems::program::sha256;
+use walkdir::WalkDir;
 
 /// Archives the directory, and returns the size of the archive.
 pub(super) fn save(data: &Path) -> io::Result<u64> {
@@ -27,6 +29,13 @@ pub(super) fn restore(data: &Path) -> io::Result<bool> {
 fn archive(data: &Path, path: &Path) -> io::Result<u64> {
     let mut builder = tar::Builder::new(File::create(path)?);
     builder.follow_symlinks(false);
-    builder.append_dir_all(".", data)?;
+    for entry in WalkDir::new(data).sort_by_file_name() {
+        let entry = entry?;
+        // An archive cannot hold a socket, and its node binds it again at each start.
+        if !entry.file_type().is_socket() {
+            let name = Path::new(".").join(entry.path().strip_prefix(data).map_err(io::Error::other)?);
+            builder.append_path_with_name(entry.path(), name)?;
+        }
+    }
     Ok(builder.into_inner()?.metadata()?.len())
 }

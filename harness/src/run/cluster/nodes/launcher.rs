@@ -76,7 +76,10 @@ impl Launcher {
         let spec = self.next_starts.spec(node);
         let system = self.specs.system_of(node);
         let commands = match self.disks.get(node) {
-            Some(disk) => disk.without_faults(|| system.launch(&spec))?,
+            Some(disk) => {
+                disk.set_booting(true);
+                disk.without_faults(|| system.launch(&spec))?
+            }
             None => system.launch(&spec)?,
         };
 

@@ -167,6 +167,14 @@ impl<'a> SeriesRunner<'a> {
     pub(crate) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
         let task = Task::begin(&self.worker.journal.header.suite, self.runs_left(), self.left());
 
+        // A shared run of an earlier attempt may have failed before its tests could run alone.
+        let unsettled = self.worker.journal.observations().unsettled(&self.worker.journal.header.label);
+        for (progress, prepared) in self.state().cases.iter_mut().zip(self.cases) {
+            progress
+                .setup
+                .take_if(|_| unsettled.iter().any(|shared| shared.awaits.contains(&prepared.case.name)));
+        }
+
         let has_ended = Condvar::new();
         // The thread of one run. It must leave `running` and signal the loop below even after a panic, or
         // that would wait forever.

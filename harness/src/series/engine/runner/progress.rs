@@ -1,5 +1,7 @@
 //! What a series says about its runs while it goes on.
 
+use checkers::Verdict;
+
 use super::SeriesRunner;
 use crate::report::print_labelled;
 use crate::series::engine::prepare::PreparedCase;
@@ -12,7 +14,7 @@ impl SeriesRunner<'_> {
         let PreparedCase { case, conduct, .. } = &self.cases[case];
         let observed = self.worker.journal.observations();
         let own = observed.new.values().find(|occurrence| {
-            occurrence.case == case.name && occurrence.violations.iter().any(|it| !it.is_doubt)
+            occurrence.case == case.name && !occurrence.is_shared && occurrence.verdict() == Verdict::Invalid
         });
         let Some(occurrence) =
             own.filter(|_| conduct.test.is_some() && !self.worker.journal.header.is_night())
@@ -56,7 +58,7 @@ pub(super) fn result(tally: &Tally) -> (&'static str, Option<String>) {
     if tally.cut_short > 0 {
         return ("stopped", Some("no failure until then".to_owned()));
     }
-    if !tally.control.is_empty() {
+    if !tally.control.is_empty() && tally.failures.is_empty() {
         let outcome = tally.control.outcome.map_or("not caught".to_owned(), |outcome| outcome.to_string());
         return ("control", Some(format!("the planted bug was {outcome}")));
     }

@@ -1,86 +1,109 @@
 //! Judges the runs of a [control](crate::spec::test_file::Control), and says when it needs another.
 
-use checkers::Finding;
-use evidence::history::{Event, FaultAction, NodeId, Source};
-use evidence::{Evidence, script};
-use nemesis::faults::{LOST_WRITE, ROLLBACK};
+use evidence::history::{Event, History, NodeId, Source, Time};
+use nemesis::faults::{CLOCK_RATE, LOST_WRITE, ROLLBACK};
 
+use super::judge::judge;
+use super::test_evidence::{CheckedRun, TestEvidence};
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{ControlOutcome, ControlTally};
 use crate::series::suite::Test;
 use crate::spec::test_file::Control;
 
-/// A test has no power on a store if its control has run in vain with this number of seeds.
-pub(super) const SEEDS: u64 = 3;
-/// The limit on all its runs, including those whose script a timeout has spoiled by chance.
-const RUNS_MAX: u64 = 12;
+/// The most seeds that a control gets.
+const SEEDS_MAX: u64 = 12;
+
+/// What the planted fault has done to a run.
+#[derive(Default)]
+pub(crate) struct Sabotage {
+    /// The time from which the nodes could notice it. An earlier violation is the store's own.
+    pub from: Option<Time>,
+    /// The nodes that have provably lost data, or got the slow clock.
+    victims: Vec<NodeId>,
+}
 
 impl Test {
-    /// The seed of the next run of its control; `None` if it needs none. The first is that of the pass,
+    /// The seed of the next run of the control; `None` if it needs none. The first is that of the pass,
     /// because that seed is known to stage the test.
     pub(super) fn control_seed(&self, tally: &Tally) -> Option<u64> {
-        let (seed, _) = tally.first_pass.filter(|_| self.control.is_some() && tally.failures.is_empty())?;
-        (tally.control.outcome.is_none() && !is_exhausted(&tally.control))
+        // A calibration run counts for no case.
+        let has_failed = tally
+            .failures
+            .iter()
+            .any(|group| group.is_violation() && group.cases.values().any(|&runs| runs > 0));
+        let (seed, _) = tally.first_pass.filter(|_| self.control.is_some() && !has_failed)?;
+        (tally.control.outcome.is_none() && tally.control.runs < SEEDS_MAX)
             .then_some(seed + tally.control.runs)
     }
 
-    /// Returns what one run of its control has shown.
-    pub(crate) fn judge_control(&self, evidence: &Evidence, findings: &[Finding]) -> ControlTally {
-        let is_caught = self.rules[0].targets().any(|target| {
-            let own =
-                findings.iter().filter(|finding| target.checker.is_none_or(|it| it.name == finding.checker));
-            own.flat_map(Finding::proven_violations)
-                .any(|found| target.kind.is_none_or(|kind| kind == found.kind))
+    pub(crate) fn sabotage(&self, history: &History) -> Sabotage {
+        // A receipt can follow those of later faults, so the numbers of the injections give the order.
+        let faults = history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Fault { injection, fault, began, nodes, receipt, effect, .. } => {
+                Some(((*injection)?, &**fault, *began, nodes, receipt, effect))
+            }
+            _ => None,
         });
-        let outcome = if is_caught {
+        let planted: &[_] = match self.control {
+            Some(Control::ClockSlowsAt(_)) => &[CLOCK_RATE.name],
+            _ => &[LOST_WRITE.name, ROLLBACK.name],
+        };
+        let Some((first, name, began, nodes, ..)) = faults.clone().find(|fault| planted.contains(&fault.1))
+        else {
+            return Sabotage::default();
+        };
+        if name == CLOCK_RATE.name {
+            return Sabotage { from: Some(began), victims: nodes.clone() };
+        }
+
+        // A disk that lies looks like a sound one until its node crashes.
+        let mut sabotage = Sabotage::default();
+        for (number, _, began, _, receipt, effect) in faults {
+            if number > first && !effect.down.is_empty() {
+                sabotage.from.get_or_insert(began);
+            }
+            sabotage.victims.extend(receipt.nodes_of(Source::DiskLoss).filter(|_| number >= first));
+        }
+        sabotage
+    }
+
+    /// Returns what one run of the control has shown.
+    pub(crate) fn judge_control(&self, run: CheckedRun<'_>, sabotage: &Sabotage) -> ControlTally {
+        let mut test = TestEvidence::whole(run);
+        let from = sabotage.from.filter(|_| !sabotage.victims.is_empty()).unwrap_or(Time::MAX);
+        test.violations.retain(|(_, violation)| violation.proven().is_some_and(|proven| proven >= from));
+
+        // Silence is no defence, because the state may just be elsewhere.
+        let mut extents = test.violations.iter().filter_map(|(_, violation)| violation.extent.as_ref());
+        let is_noticed =
+            extents.any(|extent| extent.nodes.iter().any(|node| sabotage.victims.contains(node)));
+        let has_refused = run.evidence.history.incidents().iter().any(|(_, event)| {
+            matches!(event, Event::UnexpectedExit { node, time, .. } if *time >= from && sabotage.victims.contains(node))
+        });
+        let can_defend = matches!(self.control, Some(Control::ForgetsAt(_)));
+
+        let outcome = if judge(&self.rules[0], &test).is_caught {
             Some(ControlOutcome::Caught)
         } else {
-            is_defended(evidence, findings).then_some(ControlOutcome::Defended)
+            (can_defend && (is_noticed || has_refused)).then_some(ControlOutcome::Defended)
         };
-
-        let is_chance =
-            script::first_failure(&evidence.history).is_some_and(|(_, failure)| failure.by_chance);
-        ControlTally { runs: 1, in_vain: u64::from(outcome.is_none() && !is_chance), outcome }
+        let others = self.rules[1..].iter().filter(|rule| judge(rule, &test).is_caught);
+        ControlTally { runs: 1, outcome, also_caught: others.map(|rule| rule.statement.clone()).collect() }
     }
+}
 
-    /// Why the passes of this test do not count; `None` if they do.
-    pub(super) fn why_powerless(&self, tally: &ControlTally) -> Option<&'static str> {
-        Some(match self.control.as_ref().filter(|_| tally.outcome.is_none())? {
-            _ if !is_exhausted(tally) => "it has passed, but its control has not ended",
-            Control::ForgetsAt(_) => {
-                "it also passes if the harness takes back what a crashed node has stored, so it could not have failed; \
+impl Control {
+    /// Why a test does not count if this control goes undetected, and what to do about it.
+    pub(super) fn advice(&self) -> &'static str {
+        match self {
+            Self::ForgetsAt(_) => {
+                "the test passed even after the node's recent writes were erased, so it could not have failed; \
                  keep the term, the vote and the log in {data}, and sync them"
             }
-            Control::ClockSlowsAt(_) => {
-                "it also passes if the harness slows the leader's clock far beyond any margin, so it could not have \
-                 failed; it needs a lease that heartbeats renew, on the monotonic clock"
+            Self::ClockSlowsAt(_) => {
+                "the test passed even with a leader's clock far beyond any margin, so it could not have failed; \
+                 it needs a lease that heartbeats renew"
             }
-        })
-    }
-}
-
-pub(super) fn is_exhausted(tally: &ControlTally) -> bool {
-    tally.in_vain >= SEEDS || tally.runs >= RUNS_MAX
-}
-
-/// Whether a node is proven to have lost files, and has then refused to run, or has shown the loss to another
-/// checker without doing harm. Silence is no defence, because the state may just be elsewhere.
-fn is_defended(evidence: &Evidence, findings: &[Finding]) -> bool {
-    let mut is_planted = false;
-    let mut damaged = Vec::<NodeId>::new();
-    for (_, event) in evidence.history.incidents() {
-        match event {
-            Event::Fault { fault, action, receipt, .. } => {
-                is_planted |=
-                    *action == FaultAction::Inject && [LOST_WRITE.name, ROLLBACK.name].contains(&&**fault);
-                damaged.extend(receipt.nodes_of(Source::DiskLoss).filter(|_| is_planted));
-            }
-            Event::UnexpectedExit { node, .. } if damaged.contains(node) => return true,
-            _ => {}
         }
     }
-
-    let mut extents =
-        findings.iter().flat_map(Finding::proven_violations).filter_map(|found| found.extent.as_ref());
-    extents.any(|extent| extent.nodes.iter().any(|node| damaged.contains(node)))
 }

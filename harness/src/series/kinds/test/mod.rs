@@ -1,16 +1,19 @@
 //! A test stages the situation in which a rule matters. It ends with the first run that has done so, or that
 //! has a violation. After a pass, its control shows that it could have failed.
 
+mod blame;
 mod control;
 mod judge;
 mod premises;
 mod promises;
+#[cfg(test)]
+mod recorded;
 mod retries;
-mod shared;
+mod sample;
 mod situations;
+mod test_evidence;
 mod verdict;
 
-use evidence::script;
 use evidence::timeline::Counter;
 use systems::Reads;
 
@@ -22,12 +25,14 @@ use crate::plan::{Plan, Timeout};
 use crate::results::steps;
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{Attempt, TestResults, TestState};
-use crate::series::suite::{Case, Entry, Situation, Test};
+use crate::series::suite::{Case, Entry, Test};
 use crate::spec::RunSpec;
 use crate::spec::test_file::Rule;
-pub(crate) use promises::{PromiseResult, PromiseState, promises};
-pub(crate) use shared::{Part, judge_parts};
-use situations::SteppedRun;
+use judge::judge;
+pub(crate) use promises::{PromiseResult, PromiseState, PromiseTest, promises};
+pub(crate) use sample::complete_samples;
+pub(crate) use test_evidence::CheckedRun;
+use test_evidence::TestEvidence;
 pub(crate) use verdict::RuleResult;
 
 impl Questions for Test {
@@ -119,27 +124,24 @@ impl Questions for Test {
     fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
         let JudgedRun { plan, evidence, found, run, counters, timeout } = *judged;
         // Without its steps, a run has shown none of their situations.
-        let steps = if self.needs_steps() { steps::read(run).unwrap_or_default() } else { Vec::new() };
+        let steps = &if self.needs_steps() { steps::read(run).unwrap_or_default() } else { Vec::new() };
+        let test =
+            TestEvidence::whole(CheckedRun { plan, evidence, findings: &found.findings, steps, counters });
 
-        let (script, ending) = script::split_at_ending(evidence);
-        let stepped = SteppedRun { plan, evidence, steps: &steps, script, ending, injections: 0..usize::MAX };
         let mut obstacles = Vec::new();
         for rule in &self.rules {
-            let (mut result, obstacle) = rule.judge(&stepped, &found.findings, counters);
+            let judge::Judgement { mut result, obstacle, .. } = judge(rule, &test);
             if timeout != Timeout::Usual && matches!(result.state, TestState::Passed | TestState::NotStaged) {
                 result.reason += &format!(" (with an election timeout of {} ms)", plan.settings.election_ms);
             }
-            if result.state == TestState::Passed && self.control.is_some() {
+            if result.state == TestState::Passed && self.control.is_some() && *rule == self.rules[0] {
                 tally.first_pass = Some((plan.seed, timeout));
             }
             tally.test_results.insert(rule.statement.clone(), result);
             obstacles.extend(obstacle);
         }
-        tally.attempts.extend(obstacles.into_iter().min().map(|(remedy, step)| Attempt {
-            remedy,
-            step,
-            timeout,
-        }));
+        let most_hopeful = obstacles.into_iter().min();
+        tally.attempts.extend(most_hopeful.map(|(remedy, step)| Attempt { remedy, step, timeout }));
     }
 
     fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
@@ -158,11 +160,19 @@ impl Questions for Test {
     }
 }
 
-impl Test {
-    fn needs_steps(&self) -> bool {
-        self.rules.iter().flat_map(|rule| &rule.needs).any(|name| name.parse::<Situation>().is_ok())
-    }
+/// Judges the `tests` that have shared a valid run, and would have had these `plans` alone. Returns the
+/// results of each one that has passed.
+pub(crate) fn judge_parts(tests: &[&Test], plans: &[Plan], run: CheckedRun<'_>) -> Vec<Option<TestResults>> {
+    let passes = |(test, part): (&&Test, Option<TestEvidence<'_>>)| {
+        let part = part?;
+        let results: TestResults =
+            test.rules.iter().map(|rule| (rule.statement.clone(), judge(rule, &part).result)).collect();
+        results.values().all(|result| result.state == TestState::Passed).then_some(results)
+    };
+    tests.iter().zip(TestEvidence::parts(run, plans)).map(passes).collect()
+}
 
+impl Test {
     /// Whether further runs would not change the results of a case.
     fn is_decided(&self, tally: &Tally, skipped: &TestResults) -> bool {
         let is_rule_decided = |Rule { statement, .. }: &Rule| {
@@ -171,7 +181,7 @@ impl Test {
             has_result || (skipped.contains_key(statement) && tally.inconclusive < tally.runs)
         };
         // A failure in a calibration run says nothing about a test.
-        let has_failed = !tally.failures.is_empty() && tally.runs > 0;
+        let has_failed = tally.failures.len() > tally.doubts().count() && tally.runs > 0;
         let is_hopeless = retries::are_hopeless(&tally.attempts);
         has_failed || is_hopeless || self.rules.iter().all(is_rule_decided)
     }

@@ -3,7 +3,7 @@
 
 use evidence::timeline::Counter;
 use evidence::{Expectations, Observable};
-use nemesis::faults::{CLOCK_RATE, Needs};
+use nemesis::faults::Needs;
 use systems::Reads;
 
 use crate::plan::consent::Admitted;
@@ -62,8 +62,9 @@ impl Test {
     /// Fails if the description shows that the store lacks a feature.
     pub(super) fn check_description(&self, case: &Case) -> Result<(), Skip> {
         let Ok((system, _)) = case.spec.cluster.system() else { return Ok(()) };
-        if self.needs_lease() && system.opt_in_faults.contains_key(CLOCK_RATE.name) {
-            return Err(Skip::NoClockDrift);
+        // A user who writes a test with an opt-in fault has opted in, unless the test presumes a lease.
+        if self.is_built_in || self.needs_lease() {
+            skip::check_opt_in(case, system)?;
         }
         // Without the pattern, the test cannot pass, but it runs: a store that never sends a snapshot has no
         // such line either.

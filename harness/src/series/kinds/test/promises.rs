@@ -1,32 +1,33 @@
-//! Sums up the results of the tests by [promise](Promise), for each system.
+//! Sums up the tests and the failures of a series by [promise](Promise), for each system.
 //!
-//! The invariant: a promise has held only if a test has passed that could have shown it broken. So it needs a
-//! pass, a pass of each test that any correct store stages, and if some of its tests have controls, a pass of
-//! one of those. Only a feature that the store lacks takes a test out of that. No control may have run in
-//! vain, because then the faults miss a part of the state, whatever the other controls have shown.
+//! A promise is broken if a violation [counts against it](super::blame). It has held only if a test has
+//! passed that could have shown it broken. So it needs a pass, a pass of each test marked `must-stage`, and a
+//! pass of a test with a control, if it has such tests. Only a feature that the store lacks excuses a test.
+//! No control may have gone undetected, because the faults then miss a part of the state.
 
-use checkers::finding::ViolationKind;
 use serde::Serialize;
 
 use super::RuleResult;
+use super::blame::{contradicted, counts_against};
+use crate::failures::{Failure, Occurrence, State};
 use crate::series::journal::test_result::{ControlOutcome, Feature, TestState};
 use crate::series::suite::Case;
 use crate::spec::RunSpec;
 use crate::spec::promise::Promise;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum PromiseState {
     Held,
-    /// One of its tests has failed, or another run has violated it.
     Broken,
+    #[default]
     NotTested,
-    /// The store lacks a feature for each of its tests.
+    /// The store lacks a feature for each of the tests.
     NotApplicable,
 }
 
-/// What the tests of one promise have shown about one system.
-#[derive(Clone, Debug, Serialize)]
+/// What a series has shown about one promise of one system.
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct PromiseResult {
     /// The options that select the system.
     #[serde(rename = "options")]
@@ -39,116 +40,175 @@ pub(crate) struct PromiseResult {
     pub state: PromiseState,
     /// The strongest outcome of its controls.
     pub control: Option<ControlOutcome>,
-    /// Its rules, each with the name of its case.
+    /// The number of its tests that the command line has left out.
+    pub unselected: usize,
     #[serde(skip)]
-    pub tests: Vec<(String, RuleResult)>,
-    /// The position among these of the test that shows best why it was not tested, or does not apply.
+    pub tests: Vec<PromiseTest>,
+    /// What these tests alone have shown.
+    #[serde(skip)]
+    pub state_by_tests: PromiseState,
+    /// The case of the first failure that contradicts it, and whether any such failure is open.
+    #[serde(skip)]
+    pub violated_in: Option<String>,
+    #[serde(skip)]
+    pub has_open_failure: bool,
+    /// The position of the test that shows best why the promise was not tested, or does not apply.
     #[serde(skip)]
     obstacle: Option<usize>,
 }
 
+/// One rule of a promise.
+#[derive(Clone, Debug)]
+pub(crate) struct PromiseTest {
+    pub case: String,
+    pub row: RuleResult,
+    /// Whether the test has failed only for violations that another rule or promise explains.
+    pub is_excused: bool,
+}
+
 /// Returns the promises of these cases, each of which comes with the results of its rules. Those of one
-/// system are adjacent.
-pub(crate) fn promises<'a>(cases: impl Iterator<Item = (&'a Case, &'a [RuleResult])>) -> Vec<PromiseResult> {
-    let mut all = Vec::<PromiseResult>::new();
-    let mut systems = Vec::new();
-    for (case, rules) in cases {
-        let system = case.system();
-        for row in rules {
-            let name = row.rule.promise.map_or(&*row.test, |promise| <&str>::from(promise));
-            let known = all.iter().position(|known| known.name == name && known.system == system);
-            let position = known.unwrap_or_else(|| {
-                all.push(PromiseResult::new(&system, name, row));
-                all.len() - 1
-            });
-            all[position].tests.push((case.name.clone(), row.clone()));
+/// system are adjacent. `system_of` finds the system in which a failure has occurred.
+pub(crate) fn promises(
+    cases: &[(&Case, Vec<RuleResult>)],
+    failures: &[Failure],
+    system_of: &dyn Fn(&Occurrence) -> Option<RunSpec>,
+) -> Vec<PromiseResult> {
+    // Whether a promise can explain the failure of another test depends on its own tests.
+    let mut all = by_tests(cases, failures, &by_tests(cases, failures, &[]));
+
+    let systems: Vec<_> = all.iter().map(|result| result.system.clone()).collect();
+    for failure in failures.iter().filter(|failure| failure.state != State::Closed) {
+        for occurrence in failure.occurrences_in_cases() {
+            let Some(system) = system_of(occurrence).filter(|system| systems.contains(system)) else {
+                continue;
+            };
+            for promise in
+                occurrence.violations.iter().filter_map(|violation| contradicted(violation, failure))
+            {
+                let result = find_or_add(
+                    &mut all,
+                    system.clone(),
+                    Some(promise),
+                    (promise.name(), promise.statement()),
+                );
+                result.state = PromiseState::Broken;
+                result.violated_in.get_or_insert_with(|| occurrence.case.clone());
+                result.has_open_failure |= failure.state == State::Open;
+            }
         }
-        systems.push(system);
     }
 
-    all.iter_mut().for_each(PromiseResult::decide);
     all.sort_by_key(|result| {
         (systems.iter().position(|system| *system == result.system), result.promise.is_none(), result.promise)
     });
     all
 }
 
+/// What the tests alone show about each promise, given the results of an `earlier` pass.
+fn by_tests(
+    cases: &[(&Case, Vec<RuleResult>)],
+    failures: &[Failure],
+    earlier: &[PromiseResult],
+) -> Vec<PromiseResult> {
+    let mut all = Vec::new();
+    for (case, rows) in cases {
+        let system = case.system();
+        let held =
+            earlier.iter().filter(|result| result.state == PromiseState::Held && result.system == system);
+        let held: Vec<_> = held.filter_map(|result| result.promise).collect();
+        for row in rows {
+            let is_excused =
+                row.result.state == TestState::Failed && is_excused(case, row, rows, failures, &held);
+            let own = (&*row.test, &*row.rule.statement);
+            let names = row.rule.promise.map_or(own, |promise| (promise.name(), promise.statement()));
+            let test = PromiseTest { case: case.name.clone(), row: row.clone(), is_excused };
+            find_or_add(&mut all, system.clone(), row.rule.promise, names).tests.push(test);
+        }
+    }
+
+    for result in &mut all {
+        result.control = result.tests.iter().filter_map(|test| test.row.control).max();
+        (result.state, result.obstacle) = decide(&result.tests);
+        result.state_by_tests = result.state;
+    }
+    all
+}
+
+fn find_or_add<'a>(
+    all: &'a mut Vec<PromiseResult>,
+    system: RunSpec,
+    promise: Option<Promise>,
+    (name, statement): (&str, &str),
+) -> &'a mut PromiseResult {
+    if let Some(position) = all.iter().position(|known| known.name == name && known.system == system) {
+        return &mut all[position];
+    }
+    let (name, statement) = (name.to_owned(), statement.to_owned());
+    all.push_mut(PromiseResult { system, name, statement, promise, ..PromiseResult::default() })
+}
+
+/// Whether the case of a failed rule has violations, and none of them counts against that rule.
+fn is_excused(
+    case: &Case,
+    row: &RuleResult,
+    rows: &[RuleResult],
+    failures: &[Failure],
+    held: &[Promise],
+) -> bool {
+    let rules: Vec<_> = rows.iter().map(|row| row.rule.clone()).collect();
+    let mut blames = Vec::new();
+    for failure in failures {
+        for occurrence in failure.new.iter().filter(|own| own.is_of_test_in(&case.name) && !own.is_shared) {
+            let violations = occurrence.violations.iter().filter(|violation| !violation.is_doubt);
+            blames.extend(
+                violations.map(|violation| counts_against(&row.rule, &rules, violation, failure, held)),
+            );
+        }
+    }
+    !blames.is_empty() && !blames.contains(&true)
+}
+
+/// Returns the state of a promise with these tests, and the position of its obstacle.
+fn decide(tests: &[PromiseTest]) -> (PromiseState, Option<usize>) {
+    if tests.iter().any(|test| test.row.result.state == TestState::Failed && !test.is_excused) {
+        return (PromiseState::Broken, None);
+    }
+
+    let row = |position: &usize| &tests[*position].row;
+    let applies = |position: &usize| matches!(row(position).result.lacks, None | Some(Feature::Events(_)));
+    let applicable: Vec<_> = (0..tests.len()).filter(applies).collect();
+    if applicable.is_empty() {
+        return (PromiseState::NotApplicable, Some(0));
+    }
+
+    // Each of these groups needs a pass.
+    let essential = applicable.iter().filter(|test| row(test).rule.must_stage || row(test).is_powerless);
+    let controlled: Vec<_> = applicable.iter().copied().filter(|test| row(test).needs_control).collect();
+    for group in essential.map(std::slice::from_ref).chain([&controlled[..], &applicable]) {
+        if !group.is_empty() && group.iter().all(|test| row(test).result.state != TestState::Passed) {
+            // A test that has run says more than one that was skipped.
+            let rank = |test: &usize| (row(test).result.state == TestState::Skipped, row(test).result.state);
+            return (PromiseState::NotTested, group.iter().copied().min_by_key(rank));
+        }
+    }
+    (PromiseState::Held, None)
+}
+
 impl PromiseResult {
-    fn new(system: &RunSpec, name: &str, first: &RuleResult) -> Self {
-        let promise = first.rule.promise;
-        Self {
-            system: system.clone(),
-            name: name.to_owned(),
-            statement: promise.map_or(&*first.rule.statement, |promise| promise.statement()).to_owned(),
-            promise,
-            state: PromiseState::NotTested,
-            control: None,
-            tests: Vec::new(),
-            obstacle: None,
-        }
-    }
-
-    fn decide(&mut self) {
-        let rows: Vec<_> = self.tests.iter().map(|(_, row)| row).collect();
-        self.control = rows.iter().filter_map(|row| row.control).max();
-        (self.state, self.obstacle) = decide(&rows);
-    }
-
-    /// Takes account of a violation in any run of this case.
-    pub(crate) fn note_violation(&mut self, case: &Case, kind: ViolationKind) {
-        let is_violated = self.promise.is_some_and(|promise| promise.rules_out(kind));
-        if is_violated && self.state == PromiseState::Held && self.system == case.system() {
-            self.state = PromiseState::Broken;
-        }
-    }
-
-    /// Whether it is broken although none of its own tests has failed.
-    pub(crate) fn is_broken_elsewhere(&self) -> bool {
-        self.state == PromiseState::Broken
-            && self.tests.iter().all(|(_, row)| row.result.state != TestState::Failed)
-    }
-
-    /// The test that shows best why the promise was not tested, or does not apply, with the name of its case.
-    pub(crate) fn obstacle(&self) -> Option<&(String, RuleResult)> {
+    /// The test that shows best why the promise was not tested, or does not apply.
+    pub(crate) fn obstacle(&self) -> Option<&PromiseTest> {
         self.tests.get(self.obstacle?)
     }
 
     /// Whether kills have replaced the power losses of a test that has passed.
     pub(crate) fn is_without_syncs(&self) -> bool {
-        self.tests.iter().any(|(_, row)| row.result.state == TestState::Passed && row.result.is_without_syncs)
+        let mut results = self.tests.iter().map(|test| &test.row.result);
+        results.any(|result| result.state == TestState::Passed && result.is_without_syncs)
     }
 
     /// Whether its tests have run and have shown something.
     pub(crate) fn is_tested(&self) -> bool {
-        matches!(self.state, PromiseState::Held | PromiseState::Broken)
-    }
-}
-
-/// Returns the state of a promise with these rules, and the position of its obstacle.
-fn decide(rows: &[&RuleResult]) -> (PromiseState, Option<usize>) {
-    let state = |position: usize| rows[position].result.state;
-    if (0..rows.len()).any(|position| state(position) == TestState::Failed) {
-        return (PromiseState::Broken, None);
-    }
-
-    let applies = |&position: &usize| matches!(rows[position].result.lacks, None | Some(Feature::Events(_)));
-    let applicable: Vec<_> = (0..rows.len()).filter(applies).collect();
-    if applicable.is_empty() {
-        return (PromiseState::NotApplicable, Some(0));
-    }
-
-    let controlled: Vec<_> =
-        applicable.iter().copied().filter(|&position| rows[position].has_control).collect();
-    let essential = applicable.iter().filter(|&&it| rows[it].rule.must_stage || rows[it].is_powerless);
-    let mut groups = essential.map(std::slice::from_ref).chain([&controlled[..], &applicable]);
-    let without_pass =
-        groups.find(|group| !group.is_empty() && group.iter().all(|&it| state(it) != TestState::Passed));
-    match without_pass {
-        // A test that has run says more than one that was skipped.
-        Some(group) => {
-            (PromiseState::NotTested, group.iter().copied().min_by_key(|&position| state(position)))
-        }
-        None => (PromiseState::Held, None),
+        matches!(self.state_by_tests, PromiseState::Held | PromiseState::Broken)
     }
 }
 
@@ -161,11 +221,11 @@ mod tests {
     use crate::spec::test_file::{Control, Rule};
 
     /// Returns a test from a word of the table below. `!` marks `must-stage`, `+` a control that was caught,
-    /// and `-` one that has run in vain.
-    fn row(word: &str) -> RuleResult {
+    /// and `-` one that went undetected.
+    fn test(word: &str) -> PromiseTest {
         let result = match word.trim_end_matches(['!', '+', '-']) {
             "passed" => TestState::Passed.because(word),
-            "failed" => TestState::Failed.because(word),
+            "failed" | "excused" => TestState::Failed.because(word),
             "unstaged" => TestState::NotStaged.because(word),
             "ruled-out" => Skip::NoFaultyDisk.to_result(),
             "unseen" => Skip::NoEvidence(String::new()).to_result(),
@@ -173,11 +233,12 @@ mod tests {
             _ => panic!("there is no test `{word}`"),
         };
         let mut tally = Tally { test_results: [(String::new(), result)].into(), ..Tally::default() };
-        tally.control.in_vain = 3;
+        tally.control.runs = 12;
         tally.control.outcome = word.ends_with('+').then_some(ControlOutcome::Caught);
         let control = word.ends_with(['+', '-']).then(|| Control::ForgetsAt(String::new()));
         let rule = Rule { must_stage: word.ends_with('!'), ..Rule::default() };
-        RuleResult::new(&Test { control, ..Test::default() }, &rule, &tally)
+        let row = Test { control, rules: vec![rule], ..Test::default() }.results_of(&tally).remove(0);
+        PromiseTest { case: String::new(), row, is_excused: word.starts_with("excused") }
     }
 
     #[test]
@@ -186,6 +247,9 @@ mod tests {
         for (words, expected) in [
             ("passed unstaged unstaged ruled-out", (Held, None)),
             ("passed failed unstaged!", (Broken, None)),
+            ("passed excused", (Held, None)),
+            ("passed excused!", (NotTested, Some(1))),
+            ("ruled-out excused", (NotTested, Some(1))),
             ("ruled-out unstaged", (NotTested, Some(1))),
             ("passed passed unstaged!", (NotTested, Some(2))),
             ("passed ruled-out!", (NotTested, Some(1))),
@@ -198,8 +262,8 @@ mod tests {
             ("unstaged- passed+", (Held, None)),
             ("passed no-lease-", (Held, None)),
         ] {
-            let rows: Vec<_> = words.split(' ').map(row).collect();
-            assert_eq!(decide(&rows.iter().collect::<Vec<_>>()), expected, "{words}");
+            let tests: Vec<_> = words.split(' ').map(test).collect();
+            assert_eq!(decide(&tests), expected, "{words}");
         }
     }
 }

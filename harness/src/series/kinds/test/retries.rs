@@ -32,7 +32,8 @@ pub(super) fn remedy(cause: FailureCause) -> (Remedy, &'static str) {
         }
         FailureCause::VotesRefused => (
             LongerTimeout,
-            "see in the report's logs whether a voter had a longer log, a later term or a recent leader",
+            "see in the report's logs whether a voter had a longer log, a later term or a recent leader; \
+             if it abstains after a restart, run the whole promise, whose other tests allow for that",
         ),
         FailureCause::WritesRefused => {
             (AnotherSeed, "this test needs a leader that takes writes before a majority has answered")

@@ -4,37 +4,21 @@
 //! ended, or the power loss hits a disk that does not hold the log.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
-use evidence::history::script::{ScriptEntry, ScriptedWrite};
+use evidence::history::script::ScriptedWrite;
 use evidence::history::{
-    Event, FaultAction, FaultEffect, MILLISECOND, NodeId, Op, Operation, Outcome, Reply, RunStage, Time,
-    is_write,
+    Event, FaultAction, MILLISECOND, NodeId, Op, Operation, Reply, RunStage, Time, is_write,
 };
 use evidence::timeline::{LeadershipInterval, leadership_intervals};
-use evidence::{Evidence, LEASE_RATE_PERCENT, script};
+use evidence::{LEASE_RATE_PERCENT, script};
 use nemesis::faults::CLOCK_RATE;
 
-use crate::plan::Plan;
+use super::test_evidence::TestEvidence;
 use crate::results::steps::{Cause, StepRecord};
 use crate::series::suite::Situation;
 
 /// A lease begins when its heartbeat is sent, which is up to this time before the heartbeat arrives.
 const LATENCY: Time = sandbox::net::LATENCY_MAX.as_nanos() as Time;
-
-/// The part of a run that belongs to one test. Unless that shares its cluster, it is the whole run.
-pub(super) struct SteppedRun<'a> {
-    /// The test's own plan.
-    pub plan: &'a Plan,
-    pub evidence: &'a Evidence,
-    /// Empty if the run was not stepped.
-    pub steps: &'a [StepRecord],
-    /// The events of its scripts, and those of its ending.
-    pub script: &'a [ScriptEntry],
-    pub ending: &'a [ScriptEntry],
-    /// The numbers of its faults within the run.
-    pub injections: Range<usize>,
-}
 
 /// A change of the leader.
 struct Takeover {
@@ -45,24 +29,17 @@ struct Takeover {
 }
 
 impl Situation {
-    /// Returns why a run has not tested its rule, unless the situation has occurred in it. A run in real time
-    /// has no steps that could show that.
-    pub(super) fn absence(self, run: &SteppedRun<'_>) -> Option<&'static str> {
-        (run.plan.stepped && !self.has_occurred(run)).then(|| self.if_absent())
-    }
-
     /// Whether no other seed can bring it about.
     pub(super) fn is_lasting(self) -> bool {
         matches!(self, Self::StoredWrites | Self::StoredVotes)
     }
 
-    /// Whether other tests in the same cluster cannot seem to have brought it about. Where a store keeps its
-    /// state does not depend on the test.
+    /// Whether the test's own steps and script show it, whatever other tests have done in the cluster.
     pub(super) fn survives_sharing(self) -> bool {
         self.is_lasting() || matches!(self, Self::SurvivingWrites)
     }
 
-    fn has_occurred(self, run: &SteppedRun<'_>) -> bool {
+    pub(super) fn has_occurred(self, run: &TestEvidence<'_>) -> bool {
         match self {
             Self::StoredWrites => !run.plan.has_faulty_disks() || run.has_stored_write(),
             Self::StoredVotes => !run.plan.has_faulty_disks() || run.has_stored_vote(),
@@ -84,7 +61,8 @@ impl Situation {
         }
     }
 
-    fn if_absent(self) -> &'static str {
+    /// Why a run without it has not tested its rule.
+    pub(super) fn if_absent(self) -> &'static str {
         match self {
             Self::StoredWrites => {
                 "no majority wrote to {data} between a write and its acknowledgement, and disk faults reach no \
@@ -95,7 +73,8 @@ impl Situation {
                     keep the term and the vote there"
             }
             Self::ReadsWithinAWholeLease => {
-                "the old leader was read only after a lease without any margin would have ended"
+                "the old leader was read only after a lease without any margin would have ended; pass \
+                    {election_ms} to the nodes, or give them an election timeout of at least 500 ms"
             }
             Self::ReadsSoonAfterAnAnswer => {
                 "the old leader was read only when a whole lease had passed since its last answer from a follower"
@@ -118,19 +97,7 @@ impl Situation {
     }
 }
 
-impl SteppedRun<'_> {
-    /// The injections of the test's faults, with their effects and outcomes.
-    pub(super) fn faults(&self) -> impl Iterator<Item = (&str, &FaultEffect, Outcome)> {
-        self.evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-            Event::Fault { injection, fault, action: FaultAction::Inject, effect, receipt, .. }
-                if injection.is_some_and(|number| self.injections.contains(&number)) =>
-            {
-                Some((&**fault, &**effect, receipt.outcome))
-            }
-            _ => None,
-        })
-    }
-
+impl TestEvidence<'_> {
     fn time(&self, step: &StepRecord) -> Time {
         self.evidence.history.time_of(step.at_ns)
     }
@@ -169,7 +136,8 @@ impl SteppedRun<'_> {
             // A start rewrites files, and a delivery may bring entries or make the node the leader.
             let is_timer = |other: &&StepRecord| other.cause == Cause::Timer && other.role == step.role;
             let mut around = previous.into_iter().chain(next).filter(is_timer).chain([step]);
-            if step.cause != Cause::Start && around.any(|step| step.writes > 0) {
+            let has_risen = previous.is_some() && step.cause != Cause::Start;
+            if has_risen && around.any(|step| step.writes > 0) {
                 return true;
             }
         }
@@ -184,8 +152,10 @@ impl SteppedRun<'_> {
 
     /// The leaders before the ending, whose elections show nothing about the test.
     fn leaders(&self) -> Vec<LeadershipInterval> {
-        let ending = self.ending.first().map_or(Time::MAX, |entry| entry.time);
-        leadership_intervals(self.evidence).into_iter().filter(|leader| leader.from < ending).collect()
+        leadership_intervals(self.evidence)
+            .into_iter()
+            .filter(|leader| leader.from < self.period.end)
+            .collect()
     }
 
     /// The changes of the leader. The lease of the old one counts from the last step that `begins` it.

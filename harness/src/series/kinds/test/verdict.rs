@@ -5,12 +5,14 @@
 
 use serde::Serialize;
 
-use super::control::{SEEDS, is_exhausted};
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{ControlOutcome, TestResult, TestResults, TestState};
 use crate::series::kinds::CaseOutcome;
 use crate::series::suite::Test;
 use crate::spec::test_file::Rule;
+
+/// After this number of undetected runs of a control, the store is a likelier cause than chance.
+const SEEDS_FOR_ADVICE: u64 = 3;
 
 /// A rule with its result in one case. Reports count each as a test.
 #[derive(Clone, Debug, Serialize)]
@@ -21,61 +23,27 @@ pub(crate) struct RuleResult {
     pub result: TestResult,
     /// Whether the assertion that measures the rule was violated.
     pub is_rule_broken: bool,
-    /// Whether its test has a control, and what that has shown.
-    #[serde(skip)]
-    pub has_control: bool,
+    /// What a control has shown about this rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control: Option<ControlOutcome>,
-    /// Whether it has passed, but so has its control with every seed.
+    /// Whether a control aims at this rule. That is the first rule of its test.
+    #[serde(skip)]
+    pub needs_control: bool,
+    /// True if the test passed, but never detected the fault of its control.
     #[serde(skip)]
     pub is_powerless: bool,
-    /// The name of its test, such as `raft/in-flight`, and whether it is one of several combinations of that.
+    /// The name of the test, such as `raft/in-flight`, and whether this is one of its combinations.
     #[serde(skip)]
     pub test: String,
     #[serde(skip)]
     pub is_combination: bool,
-    /// The seeds with which it has missed its aim.
+    /// The number of runs that have not staged the test.
     #[serde(skip)]
     pub misses: u64,
 }
 
-impl RuleResult {
-    pub(super) fn new(test: &Test, rule: &Rule, tally: &Tally) -> Self {
-        let result = tally.test_results.get(&rule.statement).cloned();
-        let mut result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
-        let why_powerless = test.why_powerless(&tally.control).filter(|_| result.state == TestState::Passed);
-        if let Some(reason) = why_powerless {
-            let state = if is_exhausted(&tally.control) { TestState::NotStaged } else { TestState::NotRun };
-            result = state.because(reason);
-        }
-
-        // A report shows only the rule that was really tested.
-        let mut shown = Rule { without_syncs: None, ..rule.clone() };
-        if result.is_without_syncs
-            && let Some(weaker) = &rule.without_syncs
-        {
-            shown.statement.clone_from(weaker);
-        }
-
-        let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
-        let is_rule_broken = symptoms
-            .any(|symptom| symptom.is_assertion() && rule.measured_by.as_ref() == Some(&symptom.identity));
-        Self {
-            rule: shown,
-            result,
-            is_rule_broken,
-            has_control: test.control.is_some(),
-            control: tally.control.outcome,
-            is_powerless: why_powerless.is_some() && tally.control.in_vain >= SEEDS,
-            test: test.test.clone(),
-            is_combination: test.combination.is_some(),
-            misses: tally.attempts.len() as u64 + tally.control.in_vain,
-        }
-    }
-}
-
 impl Test {
-    /// The results of its rules if all pass that are not `skipped`.
+    /// The results of the rules if all pass that are not `skipped`.
     pub(crate) fn results_at_best(&self, skipped: &TestResults) -> Vec<RuleResult> {
         let mut tally = Tally { test_results: skipped.clone(), ..Tally::default() };
         tally.control.outcome = Some(ControlOutcome::Caught);
@@ -85,9 +53,48 @@ impl Test {
         self.results_of(&tally)
     }
 
-    /// The results of its rules in a case with these runs.
+    /// The results of the rules in a case with these runs.
     pub(crate) fn results_of(&self, tally: &Tally) -> Vec<RuleResult> {
-        self.rules.iter().map(|rule| RuleResult::new(self, rule, tally)).collect()
+        self.rules.iter().map(|rule| self.result_of(rule, tally)).collect()
+    }
+
+    fn result_of(&self, rule: &Rule, tally: &Tally) -> RuleResult {
+        let result = tally.test_results.get(&rule.statement).cloned();
+        let mut result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
+
+        let own_control = self.control.as_ref().filter(|_| *rule == self.rules[0]);
+        let control = match own_control {
+            Some(_) => tally.control.outcome,
+            None => tally.control.also_caught.contains(&rule.statement).then_some(ControlOutcome::Caught),
+        };
+        let undetected = own_control.filter(|_| control.is_none() && result.state == TestState::Passed);
+        match undetected {
+            Some(control) if tally.control.runs >= SEEDS_FOR_ADVICE => {
+                result = TestState::NotStaged.because(control.advice());
+            }
+            Some(_) => {
+                result = TestState::AwaitsControl.because("it has passed, but its control has not ended");
+            }
+            None => {}
+        }
+
+        // A report shows only the rule that was really tested.
+        let weaker = rule.without_syncs.as_ref().filter(|_| result.is_without_syncs);
+        let statement = weaker.unwrap_or(&rule.statement).clone();
+        let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
+        let is_rule_broken = symptoms
+            .any(|symptom| symptom.is_assertion() && rule.measured_by.as_ref() == Some(&symptom.identity));
+        RuleResult {
+            rule: Rule { statement, without_syncs: None, ..rule.clone() },
+            result,
+            is_rule_broken,
+            control,
+            needs_control: own_control.is_some(),
+            is_powerless: undetected.is_some(),
+            test: self.test.clone(),
+            is_combination: self.combination.is_some(),
+            misses: tally.attempts.len() as u64,
+        }
     }
 }
 

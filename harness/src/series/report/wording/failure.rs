@@ -178,8 +178,15 @@ impl SeriesSummary {
         let replays = self.observations.replays_of_failure(failure).lines();
         let replays: Vec<_> = replays.iter().map(|line| format!("replay {line}")).collect();
         if failure.new.is_empty() {
-            let without_replay = if failure.example.reproduction.retired {
-                format!("not replayed: no entry runs {}", failure.example.system)
+            let system = &failure.example.system;
+            let without_replay = if self.observations.retired.contains(system) {
+                format!("not replayed: no entry runs {system}")
+            } else if self.observations.unselected.contains(system) {
+                format!("not replayed: none of the selected entries runs {system}")
+            } else if failure.example.reproduction.retired {
+                "not replayed: it has no scenario that a correct store would pass".to_owned()
+            } else if !failure.example.awaits.is_empty() {
+                "not replayed: its tests have not all run alone yet".to_owned()
             } else {
                 "not replayed: there was no time left, or another shard replays it".to_owned()
             };

@@ -19,7 +19,7 @@ impl SeriesSummary {
                 PromiseState::NotTested => ("not tested", Some(SeriesVerdict::Unknown)),
                 PromiseState::NotApplicable => ("not applicable", None),
             };
-            let tests = table_of(promise.tests.iter().map(|(case, row)| (&**case, row)));
+            let tests = table_of(promise.tests.iter().map(|test| (&*test.case, &test.row)));
             PromiseItem { label, verdict, statement: self.statement(promise), note: note(promise), tests }
         };
         self.promises.iter().map(item).collect()
@@ -40,7 +40,7 @@ impl SeriesSummary {
                 _ if promise.promise.is_none() => continue,
                 PromiseState::NotApplicable => continue,
                 PromiseState::Broken => "broken",
-                PromiseState::Held if is_brief => {
+                PromiseState::Held if is_brief && promise.unselected == 0 => {
                     held += 1;
                     continue;
                 }
@@ -63,7 +63,7 @@ impl SeriesSummary {
         self.failures.iter().any(|failure| {
             let example = &failure.example;
             example.lead().symptom.is_untested_promise()
-                && promise.obstacle().is_some_and(|(case, _)| *case == example.case)
+                && promise.obstacle().is_some_and(|test| test.case == example.case)
         })
     }
 
@@ -78,23 +78,48 @@ impl SeriesSummary {
 
 /// What its tests and its control have shown, or why they have not.
 fn note(promise: &PromiseResult) -> String {
-    match promise.obstacle() {
-        Some((_, test)) if promise.state == PromiseState::NotApplicable => test.result.reason.clone(),
-        Some((_, test)) => format!("{}: {}", without_reason(promise), test.result.reason),
-        None => without_reason(promise),
+    match (promise.state, promise.obstacle()) {
+        (PromiseState::NotApplicable, Some(test)) => test.row.result.reason.clone() + &unselected(promise),
+        (PromiseState::NotTested, Some(test)) => {
+            format!("{}: {}", without_reason(promise), test.row.result.reason)
+        }
+        _ => without_reason(promise),
     }
 }
 
 fn without_reason(promise: &PromiseResult) -> String {
-    if let (PromiseState::NotTested, Some((case, test))) = (promise.state, promise.obstacle()) {
-        return format!("{case} was {}", test.result.state);
+    let mut parts = Vec::new();
+    match (promise.state, promise.obstacle()) {
+        (PromiseState::NotTested, Some(test)) if test.is_excused => {
+            parts.push(format!("{} was ended by the violation of another promise", test.case));
+        }
+        (PromiseState::NotTested, Some(test)) => {
+            parts.push(format!("{} was {}", test.case, test.row.result.state));
+        }
+        _ => {
+            let (excused, others): (Vec<_>, Vec<_>) = promise.tests.iter().partition(|test| test.is_excused);
+            let mut counts = vec![by_state(&others.iter().map(|test| &test.row).collect::<Vec<_>>())];
+            if !excused.is_empty() {
+                counts.push(format!("{} ended by the violation of another promise", excused.len()));
+            }
+            counts.retain(|text| !text.is_empty());
+            parts.extend((!counts.is_empty()).then(|| counts.join(", ")));
+        }
     }
 
-    let mut text = by_state(&promise.tests.iter().map(|(_, row)| row).collect::<Vec<_>>());
     if promise.state == PromiseState::Held {
-        text.extend(promise.control.map(|outcome| format!(" · control {outcome}")));
-        text.extend(promise.is_without_syncs().then_some(" · without syncs"));
+        parts.extend(promise.control.map(|outcome| format!("control {outcome}")));
+        parts.extend(promise.is_without_syncs().then(|| "without syncs".to_owned()));
     }
-    text.extend(promise.is_broken_elsewhere().then_some(" · violated in another run"));
-    text
+    if promise.state != promise.state_by_tests {
+        parts.extend(promise.violated_in.iter().map(|case| format!("violated in a run of {case}")));
+    }
+    parts.join(" · ") + &unselected(promise)
+}
+
+fn unselected(promise: &PromiseResult) -> String {
+    match promise.unselected {
+        0 => String::new(),
+        number => format!(" · {} not selected", count(number, "more test")),
+    }
 }

@@ -36,6 +36,9 @@ impl SeriesSummary {
         if failure.is_only_in_calibration() {
             return title + " · in the calibration";
         }
+        if failure.occurrences().all(|occurrence| occurrence.is_shared) {
+            title += " · in a shared cluster";
+        }
 
         let mut in_scenario = Vec::new();
         let mut in_ending = Vec::new();
@@ -60,8 +63,8 @@ impl SeriesSummary {
         title
     }
 
-    /// Names the test of the example. Its aim would mislead if the harm began only in the ending, or if other
-    /// tests, with other aims, have the same failure.
+    /// Names the test of the example. Its aim would mislead if the harm began only in the ending, if another
+    /// promise explains it, or if tests with other aims have the same failure.
     pub(super) fn story_title(&self, failure: &Failure) -> String {
         let example = &failure.example;
         if example.shrunk.is_some() {
@@ -70,9 +73,14 @@ impl SeriesSummary {
 
         let mut tests = failure.occurrences().filter_map(Occurrence::test);
         let is_only_test = tests.all(|test| Some(test) == example.test());
+        let mut rules = self.promises.iter().flat_map(|promise| &promise.tests);
+        let is_excused = rules.any(|test| test.case == example.case && test.is_excused);
         let case = self.cases.iter().find(|case| case.name == example.case);
         match case.map(|case| &case.report.tests[..]) {
-            Some([RuleResult { rule, .. }]) if is_only_test && !example.lead().is_in_ending => {
+            _ if example.is_shared => format!("the tests that have shared a cluster, up to {}", example.case),
+            Some([RuleResult { rule, .. }])
+                if is_only_test && !is_excused && !example.lead().is_in_ending =>
+            {
                 format!(
                     "the test {}, which aims at {}",
                     example.case,
@@ -101,7 +109,9 @@ impl SeriesSummary {
                 }
                 TestState::NotStaged => ("unstaged", &*result.reason),
                 TestState::Passed if result.is_without_syncs => ("passed", WITHOUT_SYNCS),
-                TestState::Passed | TestState::Failed | TestState::NotRun => continue,
+                TestState::Passed | TestState::Failed | TestState::NotRun | TestState::AwaitsControl => {
+                    continue;
+                }
             };
             by_reason.entry(key).or_default().push(case);
             if result.state == TestState::Skipped && result.lacks.is_none() {
@@ -183,9 +193,9 @@ impl SeriesSummary {
 
 /// The number of tests in each state, such as `5 tests passed, 2 skipped`.
 pub(super) fn by_state(rows: &[&RuleResult]) -> String {
-    use TestState::{Failed, NotRun, NotStaged, Passed, Skipped};
+    use TestState::{AwaitsControl, Failed, NotRun, NotStaged, Passed, Skipped};
     let mut parts = Vec::new();
-    for state in [Failed, Passed, NotStaged, NotRun, Skipped] {
+    for state in [Failed, Passed, AwaitsControl, NotStaged, NotRun, Skipped] {
         match rows.iter().filter(|row| row.result.state == state).count() {
             0 => {}
             number if parts.is_empty() => parts.push(format!("{} {state}", count(number, "test"))),
@@ -202,7 +212,9 @@ pub(super) fn table_of<'a>(tests: impl Iterator<Item = (&'a str, &'a RuleResult)
         let verdict = match result.state {
             TestState::Passed => Some(SeriesVerdict::Valid),
             TestState::Failed => Some(SeriesVerdict::Invalid),
-            TestState::NotStaged | TestState::NotRun => Some(SeriesVerdict::Unknown),
+            TestState::NotStaged | TestState::NotRun | TestState::AwaitsControl => {
+                Some(SeriesVerdict::Unknown)
+            }
             TestState::Skipped => None,
         };
         let cells = [case, &result.state.to_string(), &rule.statement, &rule.source, &result.reason];
