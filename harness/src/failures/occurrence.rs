@@ -54,7 +54,7 @@ pub(crate) struct Occurrence {
     /// Whether several tests have [shared](super::shared) its run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
-    /// The cases in which its violations were [proven](SavedViolation::proven_in), until all have run alone.
+    /// The [suspects](SavedViolation::suspects) of its violations, until all have run alone.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaits: BTreeSet<String>,
     /// Whether their lone runs have shown all its violations, so that it belongs to no failure.
@@ -130,9 +130,10 @@ pub(crate) struct SavedViolation {
     /// What the description must state if the system is correct.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// In a shared run, the case whose test was running when it first showed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub proven_in: Option<String>,
+    /// In a shared run, the cases whose lone runs can explain it. Usually, that is the one during which it
+    /// has first shown.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub suspects: BTreeSet<String>,
     /// Whether it began only in the ending, and not in the situation that the scenario stages.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_ending: bool,

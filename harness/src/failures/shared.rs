@@ -42,7 +42,7 @@ impl Occurrence {
     /// Returns the state of its violation that is like this one of a shared run, if it has such a violation.
     /// The committed files must not tell the two apart.
     fn shows(&self, shared: &SavedViolation, saved: &Saved, tonight: &str) -> Option<State> {
-        if !self.is_of_test_in(shared.proven_in.as_ref()?) {
+        if !shared.suspects.iter().any(|case| self.is_of_test_in(case)) {
             return None;
         }
         let state = saved.state(self, shared, tonight);

@@ -369,7 +369,10 @@ fn a_calibration_stands_for_its_case_only_if_no_other_run_has_the_failure() {
 fn of_test(night: &str, symptoms: &[&str], is_shared: bool) -> Occurrence {
     let test = if is_shared { "test=shared/mine/a" } else { "test=mine/a" };
     let mut found = occurrence(night, symptoms, &["kill"]);
-    found.violations.iter_mut().for_each(|violation| violation.proven_in = is_shared.then(|| "a".to_owned()));
+    found
+        .violations
+        .iter_mut()
+        .for_each(|violation| violation.suspects.extend(is_shared.then(|| "a".to_owned())));
     Occurrence {
         id: format!("{test} {symptoms:?}"),
         settings: [test.to_owned()].into(),

@@ -90,10 +90,10 @@ impl RunOccurrence {
             let Some(Sighting { symptom, period, .. }) = symptoms.first().cloned() else { continue };
             let mut violations = violations(symptoms.clone(), evidence, &backgrounds);
             for violation in &mut violations {
-                violation.proven_in =
-                    sharer_of(&violation.symptom, &symptoms, recorded, evidence).map(|own| own.case.clone());
+                let sharers = suspects(&violation.symptom, &symptoms, recorded, evidence);
+                violation.suspects = sharers.iter().map(|sharer| sharer.case.clone()).collect();
             }
-            let sharer = sharer_of(&violations[0].symptom, &symptoms, recorded, evidence);
+            let sharer = suspects(&violations[0].symptom, &symptoms, recorded, evidence).last();
 
             // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as
             // for a lost write. Any fault before `proof` may be a cause. The likely ones are those from the
@@ -126,7 +126,7 @@ impl RunOccurrence {
                     combinations,
                     case: sharer.map(|sharer| sharer.case.clone()).unwrap_or_default(),
                     is_shared: plan.is_shared(),
-                    awaits: violations.iter().filter_map(|violation| violation.proven_in.clone()).collect(),
+                    awaits: violations.iter().flat_map(|violation| violation.suspects.clone()).collect(),
                     ..occurrence(&plan, &source, violations, faults, &candidate)
                 },
                 injection,
@@ -141,17 +141,19 @@ impl RunOccurrence {
 }
 
 /// Returns the test of a shared run during which this damage has first shown. The final reads prove a lost
-/// write only after the last test, but the reads after each test notice it.
-fn sharer_of<'a>(
+/// write only after the last test, but the reads after each test notice it. A doubt without a time may come
+/// from any test.
+fn suspects<'a>(
     symptom: &SymptomKey,
     sightings: &[Sighting],
     plan: &'a Plan,
     evidence: &Evidence,
-) -> Option<&'a Sharer> {
+) -> &'a [Sharer] {
     let alike =
         sightings.iter().filter(|other| symptom.is_same_damage(&SymptomKey::from_symptom(&other.symptom)));
     let first = alike.filter_map(|other| other.period).map(|(_, proof)| proof).min();
-    plan.sharers_until(&evidence.history, first.unwrap_or(Time::MAX)).last()
+    let begun = plan.sharers_until(&evidence.history, first.unwrap_or(Time::MAX));
+    if first.is_some() { &begun[begun.len().saturating_sub(1)..] } else { begun }
 }
 
 /// Returns the occurrences of a run that has ended with an error, and so has no verdict. `plan` serves if it

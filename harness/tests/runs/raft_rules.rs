@@ -185,7 +185,7 @@ fn a_power_loss_that_only_brings_back_a_file_with_the_same_content_is_injected()
     let restart = "kill n2; until injected; heal 2; until healed; wait 0.05";
     checkout.write_steps(
         3,
-        &format!("hold all; deliver all; sync at all; {restart}; power-loss:mode=strict n2; until injected"),
+        &format!("until served; hold all; deliver all; sync at all; {restart}; power-loss:mode=strict n2; until injected"),
     );
     checkout.run(0, "test --system kv.toml --scenario ./steps.toml --rate 1 --seed 1");
     let receipt = &checkout.events_of("power-loss")[0]["receipt"];

@@ -64,7 +64,7 @@ pub fn unused_disk(event: &Event) -> Option<String> {
             format!("{fault} tested nothing, because {node} stores nothing in {{data}}; make it {advice}")
         }
         None => format!(
-            "the disk faults tested nothing, because no file in {{data}} has changed after a boot; make each node {advice}"
+            "the disk faults tested nothing, because no file in {{data}} has changed after a boot; send writes, make each node {advice}"
         ),
     })
 }

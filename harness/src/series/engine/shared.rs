@@ -2,8 +2,8 @@
 //! most scripts.
 //!
 //! Such a run can only pass a test. A test that has begun and not passed is repeated alone. The failures of
-//! the run are journaled at once, and stay until [lone runs have shown
-//! them](crate::failures::Occurrence::beside).
+//! the run are journaled at once, and stay until lone runs have
+//! [shown them](crate::failures::Occurrence::beside).
 
 use std::time::Instant;
 

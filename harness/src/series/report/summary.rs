@@ -26,6 +26,7 @@ use systems::error::Result;
 
 use crate::exit::Exit;
 use crate::failures::{self, Facts, Failure, Occurrence, SeriesVerdict, State};
+use crate::plan::SHARED_TEST;
 use crate::reproduce::listing::Listed;
 use crate::search::{Coverage, Grid};
 use crate::series::engine::NightlyOptions;
@@ -338,7 +339,12 @@ fn fail_tests(header: &SeriesHeader, cases: &[Case], tallies: &mut [Tally], fail
         let mut own =
             failures.iter().flat_map(|failure| &failure.new).filter(|own| own.is_of_test_in(&case.name));
         let counts = |own: &&Occurrence| {
-            own.verdict() == Verdict::Invalid && !(own.is_shared && test.rules[0].promise.is_some())
+            // A night replays the open failure of a test that is not selected in some other case.
+            let is_same_test =
+                own.test().is_some_and(|name| name.trim_start_matches(SHARED_TEST) == test.test);
+            is_same_test
+                && own.verdict() == Verdict::Invalid
+                && !(own.is_shared && test.rules[0].promise.is_some())
         };
         if let Some(own) = own.find(counts) {
             let failed = TestState::Failed.because(&own.lead().title);
