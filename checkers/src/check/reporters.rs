@@ -22,8 +22,8 @@ pub struct Target<'a> {
 }
 
 impl Checker {
-    /// Dates its opportunities, so that a test can tell its own from those of other tests in the run. `None`
-    /// if this checker cannot do that.
+    /// Returns the function that finds the times of the checker's opportunities. A test needs them to tell
+    /// its own opportunities from those of other tests in the run. `None` if this checker cannot do that.
     pub fn occasions(&self) -> Option<Occasions> {
         if self.needs_reads { Some(client::observable_writes) } else { self.occasions }
     }

@@ -32,7 +32,7 @@ pub struct Checker {
     pub(crate) workloads: Workloads,
     pub(crate) violation_form: ViolationForm,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
-    /// Its [occasions](Self::occasions), unless it needs reads.
+    /// The checker's [occasions](Self::occasions), unless the checker needs reads.
     pub(crate) occasions: Option<Occasions>,
 }
 

@@ -55,36 +55,50 @@ fn logged_counts(evidence: &Evidence) -> Vec<(Time, u64)> {
 }
 
 /// Returns a function for the configurations with which a campaign between two times may have counted its
-/// votes. That returns `None` if the system has removed voters by itself.
+/// votes. The function returns `None` if the system has removed voters by itself.
 ///
 /// A winner has all committed entries, but may not have applied the last change among them. So a removal may
 /// matter even after its heal, until a later one has been committed. A replacement has two entries, so
 /// a winner knows at least the first, and needs a majority of the new voters.
 pub(super) fn electorates(evidence: &Evidence) -> impl Fn(Time, Time) -> Option<Configurations> {
+    let nodes = &evidence.expectations.nodes;
     let counts = logged_counts(evidence);
     let mut removals = disturbances(evidence);
     removals.retain(|fault| !fault.effect.removed.is_empty());
+
     move |began, won| {
-        let committed = removals
-            .iter()
-            .filter(|fault| fault.is_known_until(began) && fault.removed_at().is_some_and(|at| at <= began));
-        let settled = |fault: &Disturbance| {
-            fault.removed_at().filter(|_| !fault.effect.arrived.is_empty() && fault.is_known_until(began))
-        };
-        let since = committed.map(|fault| settled(fault).unwrap_or(fault.began)).max().unwrap_or(0);
-        let may_matter = |fault: &&Disturbance| fault.touches(since, won);
+        let since = oldest_possible_view(&removals, began);
+        let period = since.max(booted_at(evidence))..=won;
+        for &(at, count) in counts.iter().filter(|(at, _)| period.contains(at)) {
+            let has_shrunk_by_itself = count as usize + changed_voters_at(&removals, at) < nodes.len();
+            if has_shrunk_by_itself {
+                return None;
+            }
+        }
+
         let possible =
-            possible_voters(&evidence.expectations.nodes, removals.iter().filter(may_matter), since, won);
-        let is_requested = |&(at, count): &(Time, u64)| {
-            let removed = removals
-                .iter()
-                .filter(|fault| fault.touches(at, at))
-                .map(|fault| fault.effect.removed.len() + fault.effect.arrived.len());
-            count as usize + removed.sum::<usize>() >= evidence.expectations.nodes.len()
-        };
-        let mut logged = counts.iter().filter(|(at, _)| (since.max(booted_at(evidence))..=won).contains(at));
-        (logged.all(is_requested) && possible.iter().all(|voters| !voters.is_empty())).then_some(possible)
+            possible_voters(nodes, removals.iter().filter(|fault| fault.touches(since, won)), since, won);
+        possible.iter().all(|voters| !voters.is_empty()).then_some(possible)
     }
+}
+
+/// The earliest time whose configuration a campaign that `began` at this time may still use: the start of the
+/// last committed removal, or the end of the last committed replacement.
+fn oldest_possible_view(removals: &[Disturbance], began: Time) -> Time {
+    let mut since = 0;
+    for fault in removals.iter().filter(|fault| fault.is_known_until(began)) {
+        if let Some(committed) = fault.removed_at().filter(|&at| at <= began) {
+            let is_replacement = !fault.effect.arrived.is_empty();
+            since = since.max(if is_replacement { committed } else { fault.began });
+        }
+    }
+    since
+}
+
+/// The number of voters that faults may have taken out of the configuration at this time.
+fn changed_voters_at(removals: &[Disturbance], at: Time) -> usize {
+    let in_force = removals.iter().filter(|fault| fault.touches(at, at));
+    in_force.map(|fault| fault.effect.removed.len() + fault.effect.arrived.len()).sum()
 }
 
 /// Names the part of a run that a check has left out because the voters changed.

@@ -74,7 +74,8 @@ impl Error {
         }
     }
 
-    /// Whether it is a fault of the machine or of the harness that says nothing about the system under test.
+    /// True if the machine or the harness has caused the error, which then says nothing about the system
+    /// under test.
     pub fn is_accident(&self) -> bool {
         matches!(self.origin, ErrorOrigin::Exhausted | ErrorOrigin::Sandbox)
     }

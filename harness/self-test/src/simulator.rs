@@ -1,7 +1,7 @@
 //! Draws the simulation of a seed: a plan from the planner of real runs, and the speed of the simulated
 //! machines.
 
-use evidence::{Observable, Tolerance};
+use evidence::{Expectations, Observable, Tolerance};
 use harness::plan::consent::Admitted;
 use harness::plan::{Plan, Planner};
 use harness::search::{self, Batch, Search};
@@ -85,22 +85,9 @@ impl Simulator {
             None => self.planner.plan(seed)?,
         };
         // Only the main workload has simulated clients.
-        let main = plan.main_workload();
-        plan.workload = main.name.to_owned();
-        plan.expectations.operation_kinds.retain(|kind| main.operation_kinds.contains(kind));
-        // Step commands leave the clients almost no time. Only a real run makes up for that when it recovers.
-        if plan.schedule.needs(Needs::Steps) {
-            plan.expectations.operation_kinds.clear();
-        }
+        plan.workload = plan.main_workload().name.to_owned();
         // A simulation has no time of day, and its files depend only on its seed.
-        plan.date = 0;
-        let expected = &mut plan.expectations;
-        // No load delays a simulated node, so the checkers of timers can apply their tight limits.
-        expected.tolerance = Tolerance::Latency;
-        // The simulation sends status requests only to nodes without a trace.
-        if expected.shown.contains(Observable::Entry) {
-            expected.shown.0.remove(&Observable::Status);
-        }
+        let plan = Plan { date: 0, expectations: simulated_expectations(&plan), ..plan };
 
         let environment = self.environment(&plan, &mut Pcg64Mcg::seed_from_u64(seed));
         Ok(Simulation { plan, environment })
@@ -141,4 +128,23 @@ fn check_fault(fault: &Fault, params: &Params) -> Result<()> {
         return Err(Error::usage("it cannot be simulated").help("run it with `harness test`"));
     }
     Ok(())
+}
+
+/// What a simulation of a plan can show, where that differs from a real run.
+fn simulated_expectations(plan: &Plan) -> Expectations {
+    let real = plan.expectations.clone();
+
+    // Step commands leave the clients almost no time. Only a real run makes up for that when it recovers.
+    let mut operation_kinds =
+        if plan.schedule.needs(Needs::Steps) { Vec::new() } else { real.operation_kinds };
+    operation_kinds.retain(|kind| plan.main_workload().operation_kinds.contains(kind));
+
+    // The simulation sends status requests only to nodes without a trace.
+    let mut shown = real.shown;
+    if shown.contains(Observable::Entry) {
+        shown.0.remove(&Observable::Status);
+    }
+
+    // No load delays a simulated node, so the checkers of timers can apply their tight limits.
+    Expectations { operation_kinds, shown, tolerance: Tolerance::Latency, ..real }
 }

@@ -100,7 +100,7 @@ fn ramps_and_single_links_are_simulated() {
         let delay = format!("delay:followers->leader:delay_ms=2500:jitter_ms=0:ramp_ms={ramp_ms}");
         let mut simulation = draw(&format!("--faults {delay} --nodes 3 --time-limit 12 --rate 10"), 1);
         simulation.plan.schedule.0.truncate(1);
-        simulation.plan.schedule.0[0].steps.push(Instruction::Wait(5000));
+        simulation.plan.schedule.0[0].push(Instruction::Wait(5000));
         let files = simulation.run_with_files().expect("a valid plan").files;
         files.iter().map(|(_, text)| text.matches(r#""role":"leader""#).count()).sum::<usize>()
     };

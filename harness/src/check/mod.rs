@@ -8,9 +8,11 @@ use std::path::Path;
 use checkers::{Budget, Finding, UnknownReason, Verdict};
 use evidence::level::Level;
 use import::{CheckOptions, InitialValue, ModelName};
+use limits::CheckLimits;
 use systems::error::{Error, Result};
+pub(crate) use watch::{Progress, watch};
 
-use crate::plan::Plan;
+use crate::plan::{Plan, outline, plan_file};
 use crate::report::files::judge_record;
 use crate::reproduce::local::admit_checker;
 use crate::results::argument::Record;
@@ -18,8 +20,6 @@ use crate::results::history_source::HistorySource;
 use crate::results::judgement::Judgement;
 use crate::run::own_checker;
 use crate::workload::CUSTOM;
-use limits::CheckLimits;
-pub(crate) use watch::{Progress, watch};
 
 /// The check of one run or file.
 pub(crate) struct Check<'a> {
@@ -77,9 +77,9 @@ impl Check<'_> {
             self.refuse_history_options()?;
         }
         let evidence = &mut record.evidence;
-        let has_checker = |plan: &&Plan| plan.workload == CUSTOM.name && plan.has_own_checker();
+        let has_checker = |plan: &&Plan| plan.workload == CUSTOM.name && outline::has_own_checker(plan);
         if let Some(plan) = record.plan.as_ref().filter(has_checker) {
-            plan.require_whole()?;
+            plan_file::require_whole(plan)?;
             let plan = admit_checker(plan, &record.path, self.allows_programs)?;
             evidence.checker_output = own_checker::check(&plan, record.run.as_ref(), &evidence.history)?;
         }

@@ -10,8 +10,8 @@ use systems::error::Result;
 
 use super::locations::Locations;
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::plan_file;
 use crate::run::event::{self, RunEvent};
 use crate::run::{RunOptions, Until, child};
 
@@ -39,7 +39,7 @@ pub(super) fn run(args: &ChildArgs) -> Result<ExitCode> {
 
 /// Returns the directory of the run, from which the parent reads the findings.
 fn perform(args: &ChildArgs) -> Result<PathBuf> {
-    let received = Admitted::plan(Plan::read(Path::new("/dev/stdin"))?, true)?;
+    let received = Admitted::plan(plan_file::read(Path::new("/dev/stdin"))?, true)?;
     let mut plan = with_derived_expectations(&received)?;
     if !args.watches_programs {
         plan = with_current_programs(&plan)?;

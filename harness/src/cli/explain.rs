@@ -11,7 +11,7 @@ use import::CheckOptions;
 use systems::error::{Error, Result};
 
 use crate::os::wrap;
-use crate::plan::Plan;
+use crate::plan::settings;
 use crate::report::{WITHOUT_LOGS, live};
 use crate::results::argument::{LATEST, Record};
 use crate::results::locate::{locate, series_at};
@@ -58,7 +58,7 @@ fn explanation(args: &ExplainArgs) -> Result<(Verdict, String)> {
         format!("{}\n", one_line(&super::short_path(&record.path)))
     };
     let Record { evidence, plan, run, .. } = record;
-    let settings: Vec<_> = plan.iter().flat_map(Plan::notable_settings).collect();
+    let settings: Vec<_> = plan.iter().flat_map(settings::notable).collect();
     if !settings.is_empty() {
         opened += &format!("with {}\n", one_line(&settings.join(", ")));
     }

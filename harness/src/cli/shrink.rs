@@ -13,7 +13,7 @@ use systems::program::sha256_of;
 use super::locations::Locations;
 use crate::exit::Exit;
 use crate::failures::{Occurrence, SymptomKey};
-use crate::plan::fallback_notice;
+use crate::plan::{fallback_notice, machine};
 use crate::report::{labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::local::{Replacements, build_of, calibrated_here, localize, programs_for};
@@ -57,13 +57,13 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let mut occurrence = named.stored.unwrap_or_else(|| failure.occurrence.clone());
 
     // Adapt the plan to this machine and its programs.
-    let runnable = failure.plan.clone().for_this_machine()?;
+    let runnable = machine::adapt(failure.plan.clone())?;
     let (mut plan, local) = localize(&runnable, &path, &args.replacements, args.allow_programs)?;
     super::print_wrapped(&local.to_text())?;
     if plan.stepped {
         plan = calibrated_here(&plan, &args.locations.results)?;
     }
-    plan.check_machine()?;
+    machine::check(&plan)?;
     if failure.plan.stepped && !plan.stepped {
         print_labelled("mode", &fallback_notice("it was stepped, but is shrunk", &plan)?);
     }

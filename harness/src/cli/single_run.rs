@@ -7,8 +7,9 @@ use systems::error::{Error, Result};
 
 use super::locations::Locations;
 use crate::os::stop::StopRequest;
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::expectations::recorded;
+use crate::plan::{Plan, validate};
 use crate::report::{files, print_labelled};
 use crate::results::appendix;
 use crate::results::argument::Record;
@@ -91,8 +92,8 @@ impl<'a> SingleRun<'a> {
 /// The settings of a plan may have been edited. Checks them, and derives the expectations that depend on them
 /// again.
 pub(super) fn with_derived_expectations(plan: &Admitted<Plan>) -> Result<Admitted<Plan>> {
-    plan.check_system()?;
-    plan.admit(Plan::clone(plan).with_raft_settings())
+    validate::check_system(plan)?;
+    plan.admit(recorded::with_current_timers(Plan::clone(plan)))
 }
 
 /// The program files may have changed since the plan was drawn. That is an error for a downloaded one. A

@@ -19,7 +19,7 @@ use systems::error::{Error, Result};
 
 use super::{print, print_error};
 use crate::exit::Exit;
-use crate::plan::{Planner, Trial};
+use crate::plan::{Planner, Trial, plan_file};
 use crate::report::print_progress;
 use crate::results::run_dir::RunDir;
 use crate::run::calibrate::Calibrator;
@@ -91,9 +91,8 @@ impl<'a> SteppedBoot<'a> {
 
     fn repeat(&self, first: RunDir, obstacle: String) -> Result<i32> {
         print_progress("the cluster boots only in real time; repeating the run to record that");
-        let mut plan = first.read_plan()?;
-        plan.expectations.boot_obstacle = Some(obstacle);
-        plan.write(&first.plan())?;
+        let plan = crate::plan::recorded::with_boot_obstacle(first.read_plan()?, obstacle);
+        plan_file::write(&plan, &first.plan())?;
 
         let mut command = Command::new("/proc/self/exe");
         // The report names the program as the user has called it.

@@ -12,7 +12,7 @@ use systems::error::Result;
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
 use super::stepped_boot::SteppedBoot;
 use crate::plan::consent::Admitted;
-use crate::plan::{Calibration, Plan};
+use crate::plan::{Calibration, Plan, machine, plan_file, timers};
 use crate::report::{self, JudgedRun, files, print_labelled};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
@@ -58,7 +58,7 @@ impl TestArgs {
             return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
         }
 
-        plan.check_machine()?;
+        machine::check(&plan)?;
         if let Some(measured) = measure_for(&planner, &plan, self.series.locations.prepared())? {
             planner.calibrate(Calibration { measured: Some(measured), ..Calibration::default() })?;
             plan = planner.plan(seed)?;
@@ -84,7 +84,7 @@ impl TestArgs {
             "with --plan",
             &[(&others, !others.is_empty()), ("--seed", self.series.seed.is_some())],
         )?;
-        let (plan, local) = localize(&Plan::read(path)?, path, &named, self.allow_programs)?;
+        let (plan, local) = localize(&plan_file::read(path)?, path, &named, self.allow_programs)?;
         for line in local.to_text().lines() {
             report::print_progress(line.trim_start());
         }
@@ -92,7 +92,7 @@ impl TestArgs {
     }
 
     fn run_plan(&self, plan: &Admitted<Plan>, boot: Option<&SteppedBoot<'_>>) -> Result<ExitCode> {
-        plan.check_machine()?;
+        machine::check(plan)?;
         self.series.locations.prepared();
         let afterwards = |status| boot.map_or(status, |boot| boot.settle(status));
         let run = SingleRun::enter_with(plan, &self.series.locations, &afterwards)?;
@@ -146,7 +146,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
 /// Says what is about to run. A plan from a file may start any program, so its commands are shown.
 fn announce(plan: &Plan, is_from_file: bool) {
     print_labelled("plan", &describe(plan));
-    for remark in plan.timer_remarks() {
+    for remark in timers::remarks(plan) {
         print_labelled("measured", &remark.to_string());
     }
     if plan.scenario.is_none() {

@@ -13,8 +13,8 @@ use systems::error::{Error, Result};
 
 use super::locations::Locations;
 use crate::os::stop::StopRequest;
-use crate::plan::Planner;
 use crate::plan::consent::Admitted;
+use crate::plan::{Planner, machine};
 use crate::results::run_dir::Purpose;
 use crate::run::boot::boot;
 use crate::run::cluster::RunningCluster;
@@ -69,7 +69,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
             .help("add `port` to the table [client.lines] of its description")
     })?;
     let plan = Admitted::plan(plan, true)?;
-    plan.check_machine()?;
+    machine::check(&plan)?;
     let endpoints = args.endpoints(plan.servers())?;
     args.locations.prepared();
     let (sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints, &|status| status)?;

@@ -34,6 +34,7 @@ use systems::names::is_plain_name;
 use super::failure::Failure;
 use super::occurrence::{Occurrence, SavedViolation};
 use super::saved::{Saved, State};
+use super::shared;
 use super::signature::Signature;
 
 /// Returns the failures among the occurrences of earlier series and of this one, the open ones first.
@@ -48,7 +49,7 @@ pub(crate) fn failures<'a>(
 
     let mut all = Vec::new();
     for &(occurrence, origin) in &recorded {
-        let left = occurrence.beside(recorded.iter().map(|&(other, _)| other), saved, tonight);
+        let left = shared::remainder(occurrence, recorded.iter().map(|&(other, _)| other), saved, tonight);
         all.extend((!left.is_explained).then_some((left, origin)));
     }
     take_closed_names(&mut all, &saved.closed());

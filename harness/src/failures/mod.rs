@@ -44,7 +44,7 @@ mod rate;
 mod regression;
 mod reproduction;
 mod saved;
-mod shared;
+pub(crate) mod shared;
 mod signature;
 mod status;
 mod symptom;

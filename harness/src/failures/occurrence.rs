@@ -51,13 +51,14 @@ pub(crate) struct Occurrence {
     /// example.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_cut_short: bool,
-    /// Whether several tests have [shared](super::shared) its run.
+    /// Whether several tests have [shared](super::shared) the run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
-    /// The [suspects](SavedViolation::suspects) of its violations, until all have run alone.
+    /// The [suspects](SavedViolation::suspects) of the violations, until each of these tests has run alone.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaits: BTreeSet<String>,
-    /// Whether their lone runs have shown all its violations, so that it belongs to no failure.
+    /// True if the lone runs of the suspects have shown all violations. The occurrence then belongs to no
+    /// failure.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_explained: bool,
     /// Whether its night had kept enough runs of its failure, and has deleted this one.

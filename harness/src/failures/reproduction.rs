@@ -24,7 +24,8 @@ pub(crate) struct Reproduction {
     pub excuses_disruption: bool,
     /// How often the scenario has failed with new randomness, if shrinking has measured that.
     pub rate: Option<Rate>,
-    /// Whether no night can replay it, as when its system has left the suite. A night may pass without it.
+    /// True if no night can replay the failure, as when its system has left the suite. A night may then pass
+    /// without a replay.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
     /// The text of a scenario file, with the other options.

@@ -6,15 +6,15 @@
 //! for it ([`ChosenBy`]).
 
 use evidence::{LEASE_RATE_PERCENT, Observable};
-use nemesis::faults::{CLOCK_RATE, Fault, Needs, PAUSE_WRITES, Params};
-use nemesis::script::{Condition, Injection, Instruction, alternatives};
+use nemesis::faults::{CLOCK_RATE, Fault, NEW_ADDRESS, Needs, PAUSE, PAUSE_WRITES, Params};
+use nemesis::script::{Condition, Injection, Instruction, Line, Script, alternatives};
 use nemesis::targets::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use systems::System;
 use systems::error::{Error, Result};
 
-use super::{Plan, RandomStream};
+use super::{Plan, RandomStream, timers, validate};
 use crate::spec::faults::{check_support, opt_in_reason};
 use crate::spec::left_out::LeftOut;
 
@@ -61,6 +61,16 @@ pub(crate) enum ChosenBy {
     Seed,
 }
 
+impl ChosenBy {
+    /// If a line offers different faults, the user has not asked for any one of them, so the stricter rules
+    /// apply.
+    pub(super) fn among(self, lines: &[Line]) -> Self {
+        let fault_of =
+            |line: &Line| if let Line::Inject(injection, _) = line { Some(injection.fault) } else { None };
+        if lines.iter().all(|line| fault_of(line) == fault_of(&lines[0])) { self } else { Self::Seed }
+    }
+}
+
 impl<'a> ScheduleContext<'a> {
     /// Begins to draw a schedule for these plans, of which there must be at least one.
     pub(crate) fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
@@ -86,7 +96,7 @@ impl<'a> ScheduleContext<'a> {
         for &(plan, system) in &self.sides {
             check_support(fault, system)?;
             (self.support)(fault, params)?;
-            plan.check_injection(fault, params)?;
+            validate::check_injection(plan, fault, params)?;
             if plan.nodes < fault.nodes_min {
                 let message = format!(
                     "it needs a cluster of at least {} nodes; this one has {}",
@@ -107,6 +117,53 @@ impl<'a> ScheduleContext<'a> {
         }
 
         Ok(())
+    }
+
+    /// Whether the harness may choose a fault for a script that was not written for it.
+    pub(super) fn suits_any_script(&self, fault: &Fault) -> bool {
+        // These faults need more preparation or more time than such a script gives them.
+        let is_slow =
+            matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Steps | Needs::Threads)
+                || [&NEW_ADDRESS, &PAUSE_WRITES].contains(&fault);
+        !is_slow && self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok()
+    }
+
+    /// Returns why this step waits for an event that cannot occur in the run, or that nothing would show.
+    pub(crate) fn why_wait_cannot_succeed(&self, step: &Instruction) -> Option<&'static str> {
+        let Instruction::Until(condition, _) = step else { return None };
+        let expected = &self.plan.expectations;
+        match condition {
+            Condition::CaughtUp if !expected.shown.contains(Observable::Status) => {
+                Some("it needs `actions.status` in a description")
+            }
+            Condition::SteppedDown if !expected.raft.is_some_and(|raft| raft.check_quorum) => {
+                Some("it needs CheckQuorum")
+            }
+            Condition::ReadBack if !self.plan.main_workload().can_be_read_back() => {
+                Some("the workload has no keys that an extra client can read")
+            }
+            Condition::Rejoined if !self.shows_leader || !self.serves_with_any_majority() => {
+                Some("it needs a known leader, and a system in which any majority must serve")
+            }
+            Condition::Rejoined if !self.plan.main_workload().is_plain() => {
+                Some("the workload has no writes that an extra client can send")
+            }
+            Condition::Rejoined if self.allows(&PAUSE, &Params::default(), ChosenBy::Seed).is_err() => {
+                Some("it needs the fault `pause`")
+            }
+            _ => None,
+        }
+    }
+
+    /// Removes the waits for events that cannot occur in the run, optional or not.
+    pub(crate) fn remove_hopeless_waits(&self, script: &mut Script) {
+        script.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
+    }
+
+    /// Whether the system promises that any majority of its members serves.
+    pub(super) fn serves_with_any_majority(&self) -> bool {
+        let topology = self.plan.topology();
+        topology.members() == topology.voters() && self.plan.failover_ms().is_some()
     }
 
     /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most
@@ -131,7 +188,7 @@ impl<'a> ScheduleContext<'a> {
     ) -> Instruction {
         let mut params = params.complete(fault.params, &mut self.rng);
 
-        let has_lease = self.sides.iter().any(|(plan, _)| plan.longest_lease().is_some());
+        let has_lease = self.sides.iter().any(|(plan, _)| timers::longest_lease(plan).is_some());
         let is_drift = fault.name == CLOCK_RATE.name && skews_timers(fault, &params);
         if has_lease && is_drift && chosen == ChosenBy::Seed {
             let rate = LEASE_RATE_PERCENT.to_string();
@@ -207,7 +264,10 @@ fn risk(
         let own = &plan.settings;
         let usual = &system.default_settings;
         // `inject` keeps a rate within the bound.
-        if plan.longest_lease().is_some() && skews_timers(fault, params) && fault.name != CLOCK_RATE.name {
+        if timers::longest_lease(plan).is_some()
+            && skews_timers(fault, params)
+            && fault.name != CLOCK_RATE.name
+        {
             return Some("a lease relies on a bound on clock drift");
         }
         if fault.removes_members()

@@ -1,108 +1,103 @@
 //! Derives a control from the script of its test: the same lines, and one fault that Raft does not tolerate.
 //!
-//! A correct store must fail it. If it does not, the test could not have found its bug on that store either.
+//! A correct store must fail the control. If a store passes, the test could not have found its bug on that
+//! store either.
 
 use nemesis::faults::{CLOCK_RATE, Fault, LOST_WRITE, Needs, POWER_LOSS, Params, ROLLBACK};
 use nemesis::script::{Condition, Injection, Instruction, Script, StepCommand};
 use nemesis::targets::Target;
 use systems::error::{Error, Result};
 
-use super::{Plan, Planner};
+use super::{Plan, Planner, Purpose};
 use crate::spec::left_out::LeftOut;
 use crate::spec::test_file::Control;
 
 /// A slow clock makes a lease last for this number of election timeouts.
 const LEASE_TIMEOUTS: u64 = 3;
-/// The limits of its rate, in percent. A node whose clock stands still may not answer at all.
-const RATES: (u64, u64) = (2, 40);
+/// The limits of that clock's rate, in percent. A node whose clock stands still may not answer at all.
+const RATE_MIN: u64 = 2;
+const RATE_MAX: u64 = 40;
 
-impl Planner {
-    /// Draws the plan of a seed, and turns it into that of its control.
-    pub(crate) fn plan_control(&self, control: &Control, seed: u64) -> Result<Plan> {
-        let test = self.plan(seed)?;
-        let mut schedule = test.schedule.clone();
-        for script in schedule.0.iter_mut().filter(|script| !script.is_ending) {
-            let named = script.written_lines().into_iter().rfind(|(_, origin)| origin.text == control.line());
-            let (positions, _) =
-                named.ok_or_else(|| Error::usage("the run lacks the line of its control"))?;
-            match control {
-                Control::ForgetsAt(_) => forget_at(script, positions.start)?,
-                Control::ClockSlowsAt(_) => slow_down_at(script, positions.start, rate_percent(&test))?,
-            }
+/// Draws the plan that a test has with this seed, and plants the fault of its control.
+pub(crate) fn plan(planner: &Planner, control: &Control, seed: u64) -> Result<Plan> {
+    let test = planner.plan(seed)?;
+    let mut schedule = test.schedule.clone();
+    for script in schedule.0.iter_mut().filter(|script| !script.is_ending) {
+        let named = script.written_lines().into_iter().rfind(|(_, origin)| origin.text == control.line());
+        let (positions, _) = named.ok_or_else(|| Error::usage("the run lacks the line of its control"))?;
+        match control {
+            Control::ForgetsAt(_) => forget_at(script, positions.start)?,
+            Control::ClockSlowsAt(_) => slow_down_at(script, positions.start, rate_percent(&test))?,
         }
-
-        let mut plan = self.complete(self.without_faults(seed), schedule, &LeftOut::default())?;
-        plan.is_control = true;
-        plan.expectations.about =
-            format!("a control, in which the harness plants a bug; {}", test.expectations.about);
-        Ok(plan)
     }
+
+    let plan = Plan { is_control: true, ..planner.without_faults(seed) };
+    planner.complete(plan, schedule, &Purpose::Control, &LeftOut::default())
 }
 
-/// Makes the targets of the crash at this position forget all since the last crash or `sync` before it. Until
-/// the crash, nothing differs from the test.
-fn forget_at(script: &mut Script, crash: usize) -> Result<()> {
-    let Instruction::Inject(Injection { fault, target, .. }) = script.steps[crash].clone() else {
+/// Makes the targets of the crash at this position forget all that they have stored since the last crash or
+/// `sync`. Until the crash, the nodes see no difference from the test.
+fn forget_at(script: &mut Script, position: usize) -> Result<()> {
+    let (Some(crash), Some(Injection { fault, target, .. })) =
+        (script.fault_at(position), script[position].injection())
+    else {
         return Err(Error::usage("the line of the control is no crash"));
     };
-    let is_start = |step: &Instruction| match step {
-        Instruction::Inject(injection) => injection.fault.takes_down,
-        other => matches!(other, Instruction::StepCommand(StepCommand::Sync(_))),
-    };
-    let mut lines = script.written_lines().into_iter().map(|(positions, _)| positions);
-    let start = lines.rfind(|line| line.end <= crash && script.steps[line.clone()].iter().any(is_start));
-    let start = start.map_or(0, |line| line.end);
 
     // A target such as `leader` may stand for another node by the time of the crash. So all nodes are
-    // prepared to forget, and only those do that crash.
-    let prepared = if matches!(target, Target::Nodes(_)) { target } else { Target::All };
-    let amnesia = if *fault == POWER_LOSS {
-        injection(&LOST_WRITE, &[("power", "kept")], prepared)?
+    // prepared to forget, but only the nodes that crash do so.
+    let prepared = if matches!(target, Target::Nodes(_)) { target.clone() } else { Target::All };
+    let amnesia = if **fault == POWER_LOSS {
+        planted(&LOST_WRITE, &[("power", "kept")], prepared)?
     } else {
-        injection(&ROLLBACK, &[("only", "down")], prepared)?
+        planted(&ROLLBACK, &[("only", "down")], prepared)?
     };
-    script.insert(start, vec![amnesia]);
+    let amnesia = script.insert(after_last_sync(script, position), amnesia).faults;
 
-    // Faults are healed in the order of their numbers, so this one ends while its nodes are still down.
-    let (own, of_crash) = (script.fault_number(start), script.fault_number(crash + 1));
-    for step in &mut script.steps {
-        if let Instruction::Heal(numbers) = step
-            && numbers.contains(&of_crash)
+    // One heal ends faults in the order of their injections, so the amnesia ends while its nodes are down.
+    for step in script.steps_mut() {
+        if let Instruction::Heal(healed) = step
+            && healed.contains(&crash)
         {
-            numbers.insert(own);
+            healed.extend(&amnesia);
         }
     }
     Ok(())
 }
 
-/// Slows the clock of the leader down at this position, in place of the script's own clock faults. Any
-/// earlier, its heartbeats would be too rare for its followers.
+/// The position after the last written line before `end` that crashes or syncs a node, or else 0.
+fn after_last_sync(script: &Script, end: usize) -> usize {
+    let is_sync = |position: usize| match &script[position] {
+        Instruction::Inject(injection) => injection.fault.takes_down,
+        other => matches!(other, Instruction::StepCommand(StepCommand::Sync(_))),
+    };
+    let mut lines = script.written_lines().into_iter().map(|(positions, _)| positions);
+    lines.rfind(|line| line.end <= end && line.clone().any(is_sync)).map_or(0, |line| line.end)
+}
+
+/// Slows the leader's clock down at this position, in place of the script's own clock fault. With an earlier
+/// start, the leader's heartbeats would be too rare for its followers.
 fn slow_down_at(script: &mut Script, position: usize, rate_percent: u64) -> Result<()> {
     let settings = [("clock", "both"), ("rate_percent", &*rate_percent.to_string())];
-    script.insert(position, vec![injection(&CLOCK_RATE, &settings, Target::Leader)?]);
+    script.insert(position, planted(&CLOCK_RATE, &settings, Target::Leader)?);
 
-    let is_skew =
-        |step: &Instruction| matches!(step, Instruction::Inject(it) if it.fault.needs == Needs::Clocks);
-    if let Some(own) = script.steps[..position].iter().position(is_skew) {
-        let number = script.fault_number(own);
-        let is_awaited = matches!(script.steps[own + 1], Instruction::Until(Condition::Injected, _));
-        let lines = own..=own + usize::from(is_awaited);
-        script.steps.drain(lines.clone());
-        script.origins.drain(lines);
-        script.forget_fault(number);
+    if let Some(own) = (0..position).find(|&earlier| script[earlier].needs(Needs::Clocks)) {
+        let has_wait = script[own + 1].awaits(&Condition::Injected);
+        script.remove(own..=own + usize::from(has_wait));
     }
     Ok(())
 }
 
 fn rate_percent(plan: &Plan) -> u64 {
     let lease_ms = plan.measured().and_then(|measured| measured.lease_ms).unwrap_or(0);
-    (100 * lease_ms / (LEASE_TIMEOUTS * plan.election_ms())).clamp(RATES.0, RATES.1)
+    (100 * lease_ms / (LEASE_TIMEOUTS * plan.election_ms())).clamp(RATE_MIN, RATE_MAX)
 }
 
-fn injection(fault: &'static Fault, settings: &[(&str, &str)], target: Target) -> Result<Instruction> {
+/// A script with only this fault.
+fn planted(fault: &'static Fault, settings: &[(&str, &str)], target: Target) -> Result<Script> {
     let mut params = Params::default();
     for (name, value) in settings {
         params.set(fault.params, name, value).map_err(Error::harness)?;
     }
-    Ok(Instruction::Inject(Injection { fault, params, target }))
+    Ok(Script::new("", [Instruction::Inject(Injection { fault, params, target })]))
 }

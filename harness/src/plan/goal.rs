@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// What one script of a plan is meant to cover. The plan of a search has one goal per script, in the same
-/// order. Only the script that ends the run (see `search/endings.rs`) has none.
+/// order. Only the script that ends the run (see `endings`) has none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CoverageGoal {

@@ -7,73 +7,67 @@ use sandbox::os::MissingCapability;
 use systems::error::{Error, Result};
 
 use super::{Plan, Trial};
+use crate::plan::expectations::recorded;
 use crate::spec::Mode;
 use crate::spec::faults::machine;
 
-impl Plan {
-    /// Returns a stepped plan in real time, if that is the only way in which it can run here.
-    pub(crate) fn for_this_machine(self) -> Result<Self> {
-        let can_step = machine()?.missing(Needs::Steps).is_none()
-            && self.calibration.obstacle(Trial::Stepping).is_none();
-        if !self.stepped || can_step || self.needs_stepping() {
-            return Ok(self);
-        }
-        Ok(self.in_mode(Mode::RealTime))
+/// Returns a stepped plan in real time, if that is the only way in which it can run here.
+pub(crate) fn adapt(plan: Plan) -> Result<Plan> {
+    let can_step =
+        machine()?.missing(Needs::Steps).is_none() && plan.calibration.obstacle(Trial::Stepping).is_none();
+    if !plan.stepped || can_step || plan.needs_stepping() {
+        return Ok(plan);
+    }
+    Ok(recorded::in_mode(plan, Mode::RealTime))
+}
+
+/// Fails with the first thing that the plan needs and the machine lacks.
+pub(crate) fn check(plan: &Plan) -> Result<()> {
+    let machine = machine()?;
+    let require = |action: &str, missing: Option<&MissingCapability>| match missing {
+        Some(missing) => Err(Error::harness(format!("this machine cannot {action}: {missing}"))
+            .help(format!("{}{}", missing.help, or_as_root()))),
+        None => Ok(()),
+    };
+
+    if machine.sandbox.kind == Ok(SandboxKind::Cooperative)
+        && plan.system().of_each_group().any(|group| group.node.ports.is_empty())
+    {
+        require(
+            &format!("run {}", plan.system),
+            machine.sandbox.refusals.last().map(|(_, missing)| missing),
+        )?;
+    }
+    if plan.system().of_each_group().any(|group| group.node.image.is_some()) {
+        require("run a node from an image", machine.images().err().as_ref())?;
     }
 
-    /// Whether it has a fault or a command that exists only in a stepped run.
-    pub(crate) fn needs_stepping(&self) -> bool {
-        self.schedule.needs(Needs::Steps) || self.schedule.needs(Needs::Threads)
+    for Injection { fault, .. } in plan.schedule.injections() {
+        // If no sandbox works, entering it gives the exact error.
+        if fault.needs != Needs::Links {
+            let which = match fault.needs {
+                Needs::Steps | Needs::Threads if machine.missing(Needs::Steps).is_some() => {
+                    ", which needs a stepped run"
+                }
+                Needs::Disks => ", which needs a faulty disk",
+                _ => "",
+            };
+            require(&format!("inject {}{which}", fault.name), machine.missing(fault.needs))?;
+        }
     }
 
-    /// Fails with the first thing that the plan needs and the machine lacks.
-    pub(crate) fn check_machine(&self) -> Result<()> {
-        let machine = machine()?;
-        let require = |action: &str, missing: Option<&MissingCapability>| match missing {
-            Some(missing) => Err(Error::harness(format!("this machine cannot {action}: {missing}"))
-                .help(format!("{}{}", missing.help, or_as_root()))),
-            None => Ok(()),
-        };
-
-        if machine.sandbox.kind == Ok(SandboxKind::Cooperative)
-            && self.system().of_each_group().any(|group| group.node.ports.is_empty())
-        {
-            require(
-                &format!("run {}", self.system),
-                machine.sandbox.refusals.last().map(|(_, missing)| missing),
-            )?;
-        }
-        if self.system().of_each_group().any(|group| group.node.image.is_some()) {
-            require("run a node from an image", machine.images().err().as_ref())?;
-        }
-
-        for Injection { fault, .. } in self.schedule.injections() {
-            // If no sandbox works, entering it gives the exact error.
-            if fault.needs != Needs::Links {
-                let which = match fault.needs {
-                    Needs::Steps | Needs::Threads if machine.missing(Needs::Steps).is_some() => {
-                        ", which needs a stepped run"
-                    }
-                    Needs::Disks => ", which needs a faulty disk",
-                    _ => "",
-                };
-                require(&format!("inject {}{which}", fault.name), machine.missing(fault.needs))?;
-            }
-        }
-
-        if self.stepped
-            && let Some(missing) = machine.missing(Needs::Steps)
-        {
-            // The faults that only a stepped run has were refused above.
-            let help = format!("{}; or test or replay with `--mode real-time`{}", missing.help, or_as_root());
-            return Err(Error::harness(format!("this machine cannot step a run: {missing}")).help(help));
-        }
-        if !self.tcp.is_default() {
-            require("set TCP parameters", machine.missing(Needs::Packets))?;
-        }
-
-        Ok(())
+    if plan.stepped
+        && let Some(missing) = machine.missing(Needs::Steps)
+    {
+        // The faults that only a stepped run has were refused above.
+        let help = format!("{}; or test or replay with `--mode real-time`{}", missing.help, or_as_root());
+        return Err(Error::harness(format!("this machine cannot step a run: {missing}")).help(help));
     }
+    if !plan.tcp.is_default() {
+        require("set TCP parameters", machine.missing(Needs::Packets))?;
+    }
+
+    Ok(())
 }
 
 /// The end of a help text: this command for root, unless root has started it.

@@ -50,7 +50,7 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
     for script in &schedule.0 {
         // The last fault that replaces the data of a node, while it is in force.
         let mut replacing = None;
-        for step in &script.steps {
+        for step in script.steps() {
             match step {
                 Instruction::Inject(Injection { fault, target, .. }) if fault.needs == Needs::Versions => {
                     is_mixed = true;

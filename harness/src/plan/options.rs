@@ -10,7 +10,6 @@
 
 use std::sync::Arc;
 
-use evidence::Expectations;
 use nemesis::faults::Needs;
 use nemesis::faults::selection::Choice;
 use nemesis::script::Line;
@@ -20,11 +19,10 @@ use systems::System;
 use systems::error::{Error, Result};
 use systems::parameters::{Assignments, Value};
 
-use super::Plan;
 use super::scenarios::TOUR;
+use super::{Plan, expectations, timers, validate};
 use crate::spec::scenario::Scenario;
-use crate::spec::syntax::plain;
-use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, Span};
+use crate::spec::{ClientTimeouts, Mode, RunSpec};
 use crate::workload::{self, TimeoutPolicy, Workload};
 
 const WORKLOAD: &str = "register";
@@ -73,16 +71,12 @@ impl FaultSource {
     }
 }
 
-impl RunSpec {
-    fn workloads_on<'a>(&'a self, system: &'a System) -> &'a str {
-        let first = if system.workload.is_some() {
-            Some(&workload::CUSTOM)
-        } else {
-            workload::known_to(system).next()
-        };
-        let usual = first.map_or(WORKLOAD, |workload| workload.name);
-        self.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(usual)
-    }
+/// The names of the workloads that a run with these options has on a system.
+fn workloads_on<'a>(spec: &'a RunSpec, system: &'a System) -> &'a str {
+    let first =
+        if system.workload.is_some() { Some(&workload::CUSTOM) } else { workload::known_to(system).next() };
+    let usual = first.map_or(WORKLOAD, |workload| workload.name);
+    spec.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(usual)
 }
 
 /// Returns a checked plan without faults. `programs` has the system, its programs, their calibration and the
@@ -95,7 +89,7 @@ pub(super) fn resolve(
 ) -> Result<Plan> {
     let system = programs.system();
     let spec = given.over(chosen);
-    let workloads = spec.workloads_on(system);
+    let workloads = workloads_on(&spec, system);
     let all = workload::find_all(workloads)?;
     let workload = all[0];
 
@@ -123,17 +117,12 @@ pub(super) fn resolve(
         workload: workloads.to_owned(),
         value_bytes: spec.value_bytes,
         tcp: tcp(&spec.tcp.clone().unwrap_or_default())?,
-        expectations: Expectations {
-            consistency,
-            unavailable_max_ms: spec.unavailable_max.map(|time| time.0),
-            shown: system.shown.clone(),
-            ..Expectations::default()
-        },
+        expectations: expectations::stated(system, consistency, spec.unavailable_max.map(|time| time.0)),
         stepped: spec.mode == Some(Mode::Stepped),
         ..Plan::default()
     };
     plan.settings.check()?;
-    plan.assumed_heartbeat_ms = plan.assume_heartbeat_ms();
+    plan.assumed_heartbeat_ms = timers::assume_heartbeat_ms(&plan);
     plan.recovery_limit_ms = spec.recovery_limit.map_or_else(|| recovery_limit_ms(&plan), |time| time.0);
     set_clients(&mut plan, &spec, workload);
 
@@ -141,22 +130,22 @@ pub(super) fn resolve(
     let stated_s = system.defaults.time_limit_s.or(workload.load.map(|load| load.time_limit_s));
     plan.time_limit_ms = match (spec.time_limit, source, stated_s) {
         (Some(limit), ..) => limit.0,
-        // `set_schedule` extends it to the length of the scripts.
+        // The planner extends this limit to the length of the scripts.
         (None, FaultSource::Tour | FaultSource::Named(_), _) => 1,
         (None, _, Some(limit_s)) => limit_s.saturating_mul(1000),
         (None, _, None) => TIME_LIMIT * election_ms.max(1000),
     };
 
-    plan.check_ranges()?;
-    plan.expectations.operation_kinds = plan.supported_operations()?;
-    Ok(plan)
+    validate::check_ranges(&plan)?;
+    let operation_kinds = validate::supported_operations(&plan)?;
+    Ok(Plan { expectations: expectations::of_options(&plan, operation_kinds), ..plan })
 }
 
 /// The default of `--recovery-limit`. One that the description states is meant for its own election timeout.
 pub(super) fn recovery_limit_ms(plan: &Plan) -> u64 {
     let system = plan.system();
     let Some(stated_s) = system.defaults.recovery_limit_s else {
-        return plan.service_limit_ms(RECOVERY_LIMIT_S * 1000);
+        return timers::service_limit_ms(plan, RECOVERY_LIMIT_S * 1000);
     };
     let stated_ms = stated_s.saturating_mul(1000);
     stated_ms.max(stated_ms.saturating_mul(plan.election_ms()) / system.default_settings.election_ms.max(1))
@@ -203,61 +192,24 @@ fn tcp(given: &Assignments) -> Result<Tcp> {
     serde_json::from_value(typed.collect()).map_err(|error| Error::usage(format!("--tcp: {error}")))
 }
 
-impl Plan {
-    /// Returns what a scenario for this number of nodes must prefer to get the options of this plan: only
-    /// what differs from the defaults.
-    pub(crate) fn scenario_options(&self) -> Vec<String> {
-        if let Some(outline) = &self.outline {
-            return outline.scenario_options.clone();
-        }
-
-        let all = self.options();
-        let given = RunSpec::with(|spec| spec.cluster.nodes = Some(self.nodes));
-        let mut needed = all.to_settings();
-        for option in all.to_settings() {
-            let mut fewer = needed.clone();
-            fewer.retain(|other| *other != option);
-            let plan = RunSpec::from_settings(&fewer.join(","))
-                .and_then(|chosen| resolve(self, &given, &chosen, &FaultSource::Named(Vec::new())));
-            if plan.is_ok_and(|plan| plan.options() == all) {
-                needed = fewer;
-            }
-        }
-        needed
+/// Returns what a scenario for this number of nodes must prefer to get the options of this plan: only
+/// what differs from the defaults.
+pub(crate) fn scenario_options(plan: &Plan) -> Vec<String> {
+    if let Some(outline) = &plan.outline {
+        return outline.scenario_options.clone();
     }
 
-    /// Returns the options that give another run the cluster and the clients of this one. The reverse of
-    /// [`resolve`].
-    pub(crate) fn options(&self) -> RunSpec {
-        let settings = &self.settings;
-        let tcp = json!(self.tcp);
-        let tcp =
-            tcp.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), Value(plain(value))));
-
-        RunSpec {
-            cluster: ClusterSpec {
-                nodes: Some(self.nodes),
-                param: (!settings.parameters.is_empty()).then(|| settings.parameters.clone()),
-                pre_vote: settings.pre_vote.map(OnOff::from),
-                check_quorum: settings.check_quorum.map(OnOff::from),
-                heartbeat: Some(Span(settings.heartbeat_ms)),
-                election_timeout: Some(Span(settings.election_ms)),
-                snapshot_entries: Some(settings.snapshot_entries),
-                reads: Some(settings.reads),
-                unsafe_no_fsync: settings.unsafe_no_fsync.then_some(true),
-                ..ClusterSpec::default()
-            },
-            mode: self.stepped.then_some(Mode::Stepped),
-            workload: Some(self.workload.clone()),
-            tcp: Some(Assignments(tcp.collect())),
-            rate: Some(self.rate),
-            concurrency: Some(self.concurrency),
-            value_bytes: self.value_bytes,
-            operation_timeout: Some(ClientTimeouts(self.operation_timeout_ms, self.short_timeout_ms)),
-            consistency: Some(self.expectations.consistency.to_string()),
-            recovery_limit: Some(Span(self.recovery_limit_ms)),
-            unavailable_max: self.expectations.unavailable_max_ms.map(Span),
-            ..RunSpec::default()
+    let all = plan.options();
+    let given = RunSpec::with(|spec| spec.cluster.nodes = Some(plan.nodes));
+    let mut needed = all.to_settings();
+    for option in all.to_settings() {
+        let mut fewer = needed.clone();
+        fewer.retain(|other| *other != option);
+        let other = RunSpec::from_settings(&fewer.join(","))
+            .and_then(|chosen| resolve(plan, &given, &chosen, &FaultSource::Named(Vec::new())));
+        if other.is_ok_and(|other| other.options() == all) {
+            needed = fewer;
         }
     }
+    needed
 }

@@ -7,7 +7,7 @@
 //! Such a plan has no [`Plan::system`]. Before it can run, it gets the description of the current checkout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use evidence::Quirk;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 use systems::DescriptionFile;
 use systems::program::{Program, sha256_of};
 
-use super::{Plan, SettingSet};
+use super::{Plan, SettingSet, expectations, options, settings};
 
 /// The length of a field's digest, in hexadecimal digits. It shows nearly every change. But one in 256
 /// guesses at a secret has the same digest, so it confirms none.
@@ -37,93 +37,82 @@ pub struct Outline {
     has_checker: bool,
     /// Whether the user has named another program than the description does.
     has_given_program: bool,
-    /// The results of the plan's methods with these names.
+    /// What the functions with these names return for the complete plan.
     pub(super) scenario_options: Vec<String>,
     pub(super) fixed_settings: SettingSet,
     pub(super) excuses_disruption: bool,
 }
 
-impl Plan {
-    /// Returns the plan without a user's description. A bundled one has no secrets, and stays.
-    pub(crate) fn published(&self) -> Self {
-        let Some(file) = self.described.as_ref().filter(|file| file.path.is_absolute()) else {
-            return self.clone();
-        };
-        let outline = Outline {
-            path: file.path.clone(),
-            digests: digests(file),
-            passed_settings: self.passed_settings(),
-            quirks: self.quirks(),
-            has_checker: self.has_own_checker(),
-            has_given_program: self.program.as_ref().is_some_and(|program| self.was_given(program)),
-            scenario_options: self.scenario_options(),
-            fixed_settings: self.own_fixed_settings(),
-            excuses_disruption: self.excuses_disruption(),
-        };
-        Self { described: None, outline: Some(outline), ..self.clone() }
-    }
+/// Returns the plan without a user's description. A bundled one has no secrets, and stays.
+pub(crate) fn published(plan: &Plan) -> Plan {
+    let Some(file) = plan.described.as_ref().filter(|file| file.path.is_absolute()) else {
+        return plan.clone();
+    };
+    let outline = Outline {
+        path: file.path.clone(),
+        digests: digests(file),
+        passed_settings: passed_settings(plan),
+        quirks: quirks(plan),
+        has_checker: has_own_checker(plan),
+        has_given_program: plan.program.as_ref().is_some_and(|program| was_given(plan, program)),
+        scenario_options: options::scenario_options(plan),
+        fixed_settings: settings::own_fixed(plan),
+        excuses_disruption: expectations::excuses_disruption(plan),
+    };
+    Plan { described: None, outline: Some(outline), ..plan.clone() }
+}
 
-    /// The path of its description. That of a bundled one is relative, and a built-in system has none.
-    pub(crate) fn description_path(&self) -> Option<&Path> {
-        match &self.outline {
-            Some(outline) => Some(&outline.path),
-            None => self.described.as_ref().map(|file| &*file.path),
-        }
-    }
+/// The fields of the description that differ from those in another plan.
+pub(crate) fn changed_fields(plan: &Plan, other: &Plan) -> BTreeSet<String> {
+    let [own, others] = [plan, other].map(|plan| match &plan.outline {
+        Some(outline) => outline.digests.clone(),
+        None => plan.described.as_ref().map(digests).unwrap_or_default(),
+    });
+    let names = own.keys().chain(others.keys());
+    // Some stored plans have longer digests.
+    let short =
+        |all: &BTreeMap<String, String>, name: &str| Some(all.get(name)?.get(..DIGEST_DIGITS)?.to_owned());
+    names.filter(|name| short(&own, name) != short(&others, name)).cloned().collect()
+}
 
-    /// The fields of the description that differ from those in another plan.
-    pub(crate) fn changed_fields(&self, other: &Self) -> BTreeSet<String> {
-        let [own, others] = [self, other].map(|plan| match &plan.outline {
-            Some(outline) => outline.digests.clone(),
-            None => plan.described.as_ref().map(digests).unwrap_or_default(),
-        });
-        let names = own.keys().chain(others.keys());
-        // Some stored plans have longer digests.
-        let short = |all: &BTreeMap<String, String>, name: &str| {
-            Some(all.get(name)?.get(..DIGEST_DIGITS)?.to_owned())
-        };
-        names.filter(|name| short(&own, name) != short(&others, name)).cloned().collect()
+/// The fields of [`settings`](Plan::settings) that reach the nodes.
+pub(crate) fn passed_settings(plan: &Plan) -> BTreeSet<String> {
+    if let Some(outline) = &plan.outline {
+        return outline.passed_settings.clone();
     }
+    let settings = json!(plan.settings);
+    let names = settings.as_object().into_iter().flat_map(serde_json::Map::keys);
+    names.filter(|name| plan.system().passes(name)).cloned().collect()
+}
 
-    /// The fields of [`settings`](Self::settings) that reach the nodes.
-    pub(crate) fn passed_settings(&self) -> BTreeSet<String> {
-        if let Some(outline) = &self.outline {
-            return outline.passed_settings.clone();
-        }
-        let settings = json!(self.settings);
-        let names = settings.as_object().into_iter().flat_map(serde_json::Map::keys);
-        names.filter(|name| self.system().passes(name)).cloned().collect()
+/// The exceptions that the plan's description declares.
+pub(crate) fn quirks(plan: &Plan) -> BTreeSet<Quirk> {
+    match &plan.outline {
+        Some(outline) => outline.quirks.clone(),
+        None => plan.described.iter().flat_map(|file| file.description.quirks().into_keys()).collect(),
     }
+}
 
-    /// The exceptions that its description declares.
-    pub(crate) fn quirks(&self) -> BTreeSet<Quirk> {
-        match &self.outline {
-            Some(outline) => outline.quirks.clone(),
-            None => self.described.iter().flat_map(|file| file.description.quirks().into_keys()).collect(),
-        }
+/// Whether the plan's description has a program `workload.check`.
+pub(crate) fn has_own_checker(plan: &Plan) -> bool {
+    match &plan.outline {
+        Some(outline) => outline.has_checker,
+        None => plan.system().workload.is_some(),
     }
+}
 
-    /// Whether its description has a program `workload.check`.
-    pub(crate) fn has_own_checker(&self) -> bool {
-        match &self.outline {
-            Some(outline) => outline.has_checker,
-            None => self.system().workload.is_some(),
-        }
+/// Whether the plan's program was given with `--binary` or by an edit of the plan, so that the description
+/// does not lead to it.
+pub(crate) fn was_given(plan: &Plan, program: &Program) -> bool {
+    if let Some(outline) = &plan.outline {
+        return outline.has_given_program;
     }
-
-    /// Whether its program was given with `--binary` or by an edit of the plan, so that the description does
-    /// not lead to it.
-    pub(crate) fn was_given(&self, program: &Program) -> bool {
-        if let Some(outline) = &self.outline {
-            return outline.has_given_program;
-        }
-        let has_option = self.spec.as_ref().is_some_and(|spec| spec.cluster.binary.is_some());
-        let is_described = self.described.as_ref().is_some_and(|file| {
-            let has_name = file.first_word().file_name() == program.path.file_name();
-            file.description.download.is_empty() && (has_name || file.description.node.image.is_some())
-        });
-        program.package.is_none() && (has_option || !is_described)
-    }
+    let has_option = plan.spec.as_ref().is_some_and(|spec| spec.cluster.binary.is_some());
+    let is_described = plan.described.as_ref().is_some_and(|file| {
+        let has_name = file.first_word().file_name() == program.path.file_name();
+        file.description.download.is_empty() && (has_name || file.description.node.image.is_some())
+    });
+    program.package.is_none() && (has_option || !is_described)
 }
 
 /// A digest of each field and table of a description, which may be published.

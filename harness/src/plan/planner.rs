@@ -9,16 +9,17 @@
 
 use evidence::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
-use nemesis::script::{Schedule, Script};
+use nemesis::script::Schedule;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::{Settings, fetch};
 
 use super::consent::Admitted;
 use super::context::{ChosenBy, FaultSupport, ScheduleContext};
+use super::expectations::{self, Purpose};
 use super::options::{FaultSource, resolve};
 use super::validate::check_script;
-use super::{Calibration, Plan, Trial, maintenance};
+use super::{Calibration, Plan, Trial, endings, maintenance, random, scenarios};
 use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::{Mode, RunSpec, Span};
@@ -54,7 +55,7 @@ pub struct Planner {
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
     pub(crate) given: RunSpec,
-    /// Whether its runs perform a test, which must look at each node that it has damaged.
+    /// True if the runs perform a test, which must look at each node that it has damaged.
     pub(crate) is_for_test: bool,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
@@ -178,7 +179,12 @@ impl Planner {
     ///
     /// Fails if a fault or a scenario is not possible, for example because the time limit is too short.
     pub fn plan(&self, seed: u64) -> Result<Plan> {
-        self.plan_among(&[self], seed)
+        self.plan_for(&Purpose::Ordinary, seed)
+    }
+
+    /// Like [`plan`](Self::plan), for a run with another purpose.
+    pub(crate) fn plan_for(&self, purpose: &Purpose, seed: u64) -> Result<Plan> {
+        self.plan_among(&[self], seed, purpose)
     }
 
     /// Whether the options of two planners ask for the same faults, so that their runs can have one schedule.
@@ -197,7 +203,7 @@ impl Planner {
 
     /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them
     /// allows.
-    pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64) -> Result<Plan> {
+    pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64, purpose: &Purpose) -> Result<Plan> {
         let plan = self.without_faults(seed);
         let mut plans = vec![plan.clone()];
         if sides.len() > 1 {
@@ -205,28 +211,28 @@ impl Planner {
         }
         let mut context = ScheduleContext::new(&plans, self.support);
         let schedule = match &self.source {
-            FaultSource::Tour => context.tour()?,
+            FaultSource::Tour => scenarios::draw_tour(&mut context)?,
             FaultSource::Named(scenarios) => {
-                let mut schedule = context.in_order(scenarios, ChosenBy::Name)?;
+                let mut schedule = scenarios::draw_in_order(&mut context, scenarios, ChosenBy::Name)?;
                 if self.is_for_test {
-                    context.make_damage_matter(&mut schedule);
+                    endings::end_test(&mut context, &mut schedule);
                 }
                 schedule
             }
-            FaultSource::Random(choices) => context.random(choices)?,
+            FaultSource::Random(choices) => random::draw_schedule(&mut context, choices)?,
             FaultSource::Supplied => Schedule::default(),
         };
-        self.complete(plan, schedule, &context.left_out)
+        self.complete(plan, schedule, purpose, &context.left_out)
     }
 
     /// Validates a schedule, stores it in the plan, and records everything that the run leaves out.
     pub(crate) fn complete(
         &self,
         mut plan: Plan,
-        mut schedule: Schedule,
+        schedule: Schedule,
+        purpose: &Purpose,
         left_out: &LeftOut,
     ) -> Result<Plan> {
-        schedule.0.iter_mut().for_each(Script::fit_origins);
         self.check(&plan, &schedule)?;
         plan.left_out.extend(left_out);
         for trial in Trial::ALL {
@@ -243,8 +249,7 @@ impl Planner {
                 );
             }
         }
-        plan.set_schedule(schedule, &self.source);
-        Ok(plan)
+        Ok(with_schedule(plan, schedule, &self.source, purpose))
     }
 
     fn check(&self, plan: &Plan, schedule: &Schedule) -> Result<()> {
@@ -300,7 +305,7 @@ impl Planner {
             plan.scenario =
                 Some(joined(&scenarios.iter().map(|scenario| &scenario.name).collect::<Vec<_>>(), ","));
         }
-        plan.with_raft_settings()
+        plan
     }
 
     /// The options that the harness adds when it chooses the stepped mode itself.
@@ -378,4 +383,25 @@ impl Planner {
         }
         Ok(plan)
     }
+}
+
+/// Completes a plan without faults: it gets its schedule, the time for that, and its expectations.
+pub(super) fn with_schedule(
+    mut plan: Plan,
+    schedule: Schedule,
+    source: &FaultSource,
+    purpose: &Purpose,
+) -> Plan {
+    match source {
+        FaultSource::Tour | FaultSource::Named(_) => {
+            plan.time_limit_ms = plan.time_limit_ms.max(schedule.length_ms(0));
+        }
+        FaultSource::Random(_) => plan.deadline_ms = Some(2 * plan.time_limit_ms),
+        FaultSource::Supplied => plan.time_limit_ms = schedule.length_ms(0).max(1),
+    }
+    plan.schedule = schedule;
+
+    let mut left_out = std::mem::take(&mut plan.left_out);
+    let expectations = expectations::of_run(&plan, source, purpose, &mut left_out);
+    Plan { expectations, left_out, ..plan }
 }

@@ -57,37 +57,35 @@ struct Rounds<'s, 'a> {
     ahead: Vec<NodeId>,
 }
 
-impl ScheduleContext<'_> {
-    /// Adds rounds to a script.
-    pub(super) fn rounds(&mut self, script: &mut Script, number: u64) {
-        let all = self.plan.topology().members();
-        let rivals = self.pick(&[2, all.len()]);
-        let removable = if self.rng.random_ratio(1, 4) { all.len().saturating_sub(2).min(2) } else { 0 };
-        let mut rounds = Rounds {
-            rivals: self.some_of(&all, rivals),
-            removable: self.some_of(&all, removable),
-            late: self.pick(&[0.0, 0.5, 1.0]),
-            fault: self.pick(&[0.0, 0.2, 0.6]),
-            overtaken: self.pick(&[0.0, 0.0, 0.7]),
-            ahead: Vec::new(),
-            context: self,
-            script,
-        };
-        let mut last = Vec::new();
-        for _ in 0..number {
-            let candidates = without(&rounds.rivals, &last);
-            let winner = rounds.context.pick(&candidates);
-            rounds.round(winner, last.pop());
-            last.push(winner);
-        }
+/// Adds rounds to a script.
+pub(super) fn append(context: &mut ScheduleContext<'_>, script: &mut Script, number: u64) {
+    let all = context.plan.topology().members();
+    let rivals = context.pick(&[2, all.len()]);
+    let removable = if context.rng.random_ratio(1, 4) { all.len().saturating_sub(2).min(2) } else { 0 };
+    let mut rounds = Rounds {
+        rivals: some_of(context, &all, rivals),
+        removable: some_of(context, &all, removable),
+        late: context.pick(&[0.0, 0.5, 1.0]),
+        fault: context.pick(&[0.0, 0.2, 0.6]),
+        overtaken: context.pick(&[0.0, 0.0, 0.7]),
+        ahead: Vec::new(),
+        context,
+        script,
+    };
+    let mut last = Vec::new();
+    for _ in 0..number {
+        let candidates = without(&rounds.rivals, &last);
+        let winner = rounds.context.pick(&candidates);
+        rounds.round(winner, last.pop());
+        last.push(winner);
     }
+}
 
-    fn some_of(&mut self, nodes: &[NodeId], size: usize) -> Vec<NodeId> {
-        let mut nodes = nodes.to_vec();
-        nodes.shuffle(&mut self.rng);
-        nodes.truncate(size);
-        nodes
-    }
+fn some_of(context: &mut ScheduleContext<'_>, nodes: &[NodeId], size: usize) -> Vec<NodeId> {
+    let mut nodes = nodes.to_vec();
+    nodes.shuffle(&mut context.rng);
+    nodes.truncate(size);
+    nodes
 }
 
 impl Rounds<'_, '_> {
@@ -99,7 +97,7 @@ impl Rounds<'_, '_> {
         let mut voters = without(&all, &self.rivals);
         if voters.len() < needed {
             let size = self.context.pick(&[needed, others.len()]);
-            voters = self.context.some_of(&others, size);
+            voters = some_of(self.context, &others, size);
         }
         self.add(StepCommand::Elect { candidate: target(&[winner]), voters: Some(target(&voters)) });
         // Read at the new leader now, and at the deposed one below. Neither is sure to know the latest
@@ -130,9 +128,9 @@ impl Rounds<'_, '_> {
             self.add(StepCommand::Lose(Target::All));
         }
         if is_injected {
-            self.script.steps.push(Instruction::Wait(HANG_MS));
+            self.script.push(Instruction::Wait(HANG_MS));
             self.heal_last();
-            self.script.steps.push(Instruction::Wait(FAULT_MS));
+            self.script.push(Instruction::Wait(FAULT_MS));
         }
     }
 
@@ -142,14 +140,14 @@ impl Rounds<'_, '_> {
         let Some(stall) = self.context.step(&format!("hold:connections=busy {leader}->{receiver}")) else {
             return;
         };
-        self.script.steps.push(stall);
+        self.script.push(stall);
         self.add(StepCommand::Deliver { links: target(&[leader, receiver]), trips: None, until: None });
         self.write(receiver);
         self.heal_last();
     }
 
     fn heal_last(&mut self) {
-        self.script.steps.push(Instruction::Heal([self.script.injections().count()].into()));
+        self.script.push(Instruction::Heal([self.script.last_fault()].into()));
     }
 
     /// Draws how far the entries of a term are replicated: not at all (0), for a few round trips to some
@@ -197,13 +195,13 @@ impl Rounds<'_, '_> {
     }
 
     fn add(&mut self, step: StepCommand) {
-        self.script.steps.push(Instruction::StepCommand(step).optional());
+        self.script.push(Instruction::StepCommand(step).optional());
     }
 
     /// Adds a fault if the system allows it, and returns whether it does.
     fn inject(&mut self, line: &str) -> bool {
         let Some(step) = self.context.step(line) else { return false };
-        self.script.steps.extend([step, Instruction::Wait(FAULT_MS)]);
+        self.script.extend([step, Instruction::Wait(FAULT_MS)]);
         true
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use systems::System;
 
-use super::Plan;
+use super::{Plan, options};
 use crate::spec::{ClusterSpec, RunSpec};
 
 /// Settings in the notation of `vary`, such as `pre-vote=off`, `param.sync=no` or `unsafe-no-fsync`. The
@@ -18,63 +18,61 @@ const VERSION: &str = "version";
 /// The beginning of the setting that names a test.
 pub(crate) const TEST_SETTING: &str = "test=";
 
-impl Plan {
-    /// Returns the options of its cluster and its clients, including the defaults.
-    pub(crate) fn setting_set(&self) -> SettingSet {
-        let release = self.program.iter().filter(|program| program.package.is_some());
-        let version = release.map(|program| format!("{VERSION}={}", program.version));
-        let test = self.test.iter().map(|name| format!("{TEST_SETTING}{name}"));
-        self.options().to_settings().into_iter().chain(version).chain(test).collect()
-    }
+/// Returns the options of a plan's cluster and clients, including the defaults.
+pub(crate) fn all(plan: &Plan) -> SettingSet {
+    let release = plan.program.iter().filter(|program| program.package.is_some());
+    let version = release.map(|program| format!("{VERSION}={}", program.version));
+    let test = plan.test.iter().map(|name| format!("{TEST_SETTING}{name}"));
+    plan.options().to_settings().into_iter().chain(version).chain(test).collect()
+}
 
-    /// Returns the options that differ from their defaults, and the safeguards that are off.
-    pub(crate) fn notable_settings(&self) -> SettingSet {
-        let mut settings = self.setting_set();
-        settings.retain(|setting| SAFEGUARDS_OFF.contains(&setting.as_str()));
-        settings.extend(self.scenario_options());
-        settings
-    }
+/// Returns the options that differ from their defaults, and the safeguards that are off.
+pub(crate) fn notable(plan: &Plan) -> SettingSet {
+    let mut settings = all(plan);
+    settings.retain(|setting| SAFEGUARDS_OFF.contains(&setting.as_str()));
+    settings.extend(options::scenario_options(plan));
+    settings
+}
 
-    /// Returns the [fixed settings](Self::fixed_settings) for the options from which it was drawn.
-    pub(crate) fn own_fixed_settings(&self) -> SettingSet {
-        match &self.outline {
-            Some(outline) => outline.fixed_settings.clone(),
-            None => self.fixed_settings(&self.spec.clone().unwrap_or_default()),
+/// Returns the [fixed settings](fixed) for the options from which a plan was drawn.
+pub(crate) fn own_fixed(plan: &Plan) -> SettingSet {
+    match &plan.outline {
+        Some(outline) => outline.fixed_settings.clone(),
+        None => fixed(plan, &plan.spec.clone().unwrap_or_default()),
+    }
+}
+
+/// Returns the settings on which the promises of the system may rest: those that the user has `chosen`, and
+/// the parameters that no search varies. Their default may well be the unsafe value.
+///
+/// The load is not among them, nor is what shrinking reduces: the number of nodes and the small limits.
+pub(crate) fn fixed(plan: &Plan, chosen: &RunSpec) -> SettingSet {
+    let promises = RunSpec {
+        cluster: ClusterSpec {
+            nodes: None,
+            unsafe_no_fsync: plan.settings.unsafe_no_fsync.then_some(true),
+            ..chosen.cluster.clone()
+        },
+        consistency: chosen.consistency.clone(),
+        recovery_limit: chosen.recovery_limit,
+        unavailable_max: chosen.unavailable_max,
+        ..RunSpec::default()
+    };
+
+    let mut names: BTreeSet<_> =
+        promises.to_settings().iter().map(|setting| name_of(setting).to_owned()).collect();
+    if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
+        names.insert(VERSION.to_owned());
+    }
+    for (name, parameter) in &plan.system().parameters {
+        if parameter.tries.is_empty() {
+            names.insert(format!("param.{name}"));
         }
     }
 
-    /// Returns the settings on which the promises of its system may rest: those that the user has `chosen`,
-    /// and the parameters that no search varies. Their default may well be the unsafe value.
-    ///
-    /// The load is not among them, nor is what shrinking reduces: the number of nodes and the small limits.
-    pub(crate) fn fixed_settings(&self, chosen: &RunSpec) -> SettingSet {
-        let promises = RunSpec {
-            cluster: ClusterSpec {
-                nodes: None,
-                unsafe_no_fsync: self.settings.unsafe_no_fsync.then_some(true),
-                ..chosen.cluster.clone()
-            },
-            consistency: chosen.consistency.clone(),
-            recovery_limit: chosen.recovery_limit,
-            unavailable_max: chosen.unavailable_max,
-            ..RunSpec::default()
-        };
-
-        let mut names: BTreeSet<_> =
-            promises.to_settings().iter().map(|setting| name_of(setting).to_owned()).collect();
-        if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
-            names.insert(VERSION.to_owned());
-        }
-        for (name, parameter) in &self.system().parameters {
-            if parameter.tries.is_empty() {
-                names.insert(format!("param.{name}"));
-            }
-        }
-
-        let mut fixed = self.setting_set();
-        fixed.retain(|setting| names.contains(name_of(setting)) && !is_small_limit(setting, self.system()));
-        fixed
-    }
+    let mut fixed = all(plan);
+    fixed.retain(|setting| names.contains(name_of(setting)) && !is_small_limit(setting, plan.system()));
+    fixed
 }
 
 fn name_of(setting: &str) -> &str {

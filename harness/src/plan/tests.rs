@@ -7,7 +7,7 @@ use systems::error::Result;
 use systems::program::Program;
 
 use super::consent::Admitted;
-use super::{Calibration, FaultSource, Kept, Plan, Planner, Trial};
+use super::{Calibration, FaultSource, Kept, Plan, Planner, Trial, changes};
 use crate::search::{self, Search};
 use crate::spec::{RunKind, RunSpec, Searching, scenario};
 
@@ -82,7 +82,7 @@ fn no_built_in_scenario_waits_for_more_answers_than_its_default_rate_gives() {
     options.extend(scenario::all().map(|scenario| format!("--mode stepped --scenario {}", scenario.name)));
     // Some scenarios need more options, such as another version.
     for plan in options.iter().filter_map(|options| plan(options, 1).ok()) {
-        for step in plan.schedule.0.iter().flat_map(|script| &script.steps) {
+        for step in plan.schedule.steps() {
             if let Instruction::Until(Condition::Counted { counter: "answers", times, .. }, limit_ms) =
                 step.unmarked()
             {
@@ -207,7 +207,7 @@ fn each_named_fault_comes_alone_first_and_the_schedule_fits_the_time_limit() {
         first.sort();
         assert_eq!(first, ["delay", "kill", "pause"]);
         assert!((26_500..=30_000).contains(&plan.schedule.length_ms(0)));
-        for line in plan.schedule.0.iter().flat_map(|script| &script.steps).map(Instruction::to_string) {
+        for line in plan.schedule.steps().map(Instruction::to_string) {
             assert!(!line.starts_with("pause") || line.ends_with(" n2") || line.contains('@'), "{line}");
             assert!(!line.starts_with("delay") || line.contains("delay_ms=77"), "{line}");
         }
@@ -315,8 +315,8 @@ fn a_plan_with_other_settings_keeps_its_faults_and_expects_what_a_test_with_them
         "--recovery-limit 9s",
     ] {
         let changes = RunSpec::from_words(&format!("{options} --bug none")).expect(options);
-        assert_eq!(recorded.differing(&changes), changes);
-        let changed = recorded.with_changes(&changes, &kept).expect(options);
+        assert_eq!(changes::differing(&recorded, &changes), changes);
+        let changed = changes::apply(&recorded, &changes, &kept).expect(options);
         let drawn = plan(&format!("{common} {options}"), 1).expect(options);
         assert_eq!(changed.schedule, recorded.schedule, "{options}");
         assert_eq!(
@@ -326,12 +326,12 @@ fn a_plan_with_other_settings_keeps_its_faults_and_expects_what_a_test_with_them
         );
     }
     assert_eq!(
-        recorded.differing(&RunSpec::from_words("--pre-vote on").expect("options")),
+        changes::differing(&recorded, &RunSpec::from_words("--pre-vote on").expect("options")),
         RunSpec::default()
     );
 
     let off = RunSpec::from_words("--pre-vote off").expect("options");
     let outage =
-        recorded.with_changes(&off, &Kept { outages: true, ..kept }).expect("raft-kv has the switch");
+        changes::apply(&recorded, &off, &Kept { outages: true, ..kept }).expect("raft-kv has the switch");
     assert!(outage.expectations.exceptions.is_empty(), "the outage that is sought must not be excused");
 }

@@ -142,136 +142,104 @@ impl fmt::Display for TimerRemark {
     }
 }
 
-impl Plan {
-    /// The measurement, if it was made at the election timeout of this plan.
-    pub(crate) fn measured(&self) -> Option<Measured> {
-        self.calibration.measured.filter(|measured| measured.election_ms == self.settings.election_ms)
-    }
-
-    /// The election timers of the nodes.
-    pub(crate) fn timers(&self) -> Timers {
-        self.measured().map_or(Timers::usual(self.settings.election_ms), |measured| measured.timers)
-    }
-
-    /// The shortest election timeout.
-    pub(crate) fn election_ms(&self) -> u64 {
-        self.timers().shortest_ms
-    }
-
-    /// Whether that timeout is more than a guess.
-    pub(crate) fn knows_election_timeout(&self) -> bool {
-        self.measured().is_some() || self.system().knows_election_timeout()
-    }
-
-    /// The interval between two heartbeats.
-    pub(crate) fn heartbeat_ms(&self) -> u64 {
-        self.assumed_heartbeat_ms.unwrap_or(self.settings.heartbeat_ms)
-    }
-
-    /// Returns the heartbeat interval of nodes without `{heartbeat_ms}`, if it differs from the settings.
-    ///
-    /// Step commands advance a leader by this time at once, so with CheckQuorum, one that is too long deposes
-    /// it. One that is too short only costs steps.
-    pub(super) fn assume_heartbeat_ms(&self) -> Option<u64> {
-        let system = self.system();
-        let assumed_ms = match system.settings.heartbeat_ms {
-            _ if system.passes("heartbeat_ms") => return None,
-            Some(stated_ms) => {
-                let scaled_ms =
-                    stated_ms.saturating_mul(self.election_ms()) / system.default_settings.election_ms.max(1);
-                // Nodes that get `{election_ms}` are likely to derive their heartbeat from it.
-                if system.passes("election_ms") { scaled_ms } else { scaled_ms.min(stated_ms) }
-            }
-            None => systems::Settings::usual_heartbeat_ms(self.election_ms()),
-        };
-        Some(assumed_ms.clamp(1, TIMEOUT_MAX_MS))
-            .filter(|&assumed_ms| assumed_ms != self.settings.heartbeat_ms)
-    }
-
-    /// The time within which a connected majority serves again; `None` if there is no such promise.
-    pub(crate) fn failover_ms(&self) -> Option<u64> {
-        let timeouts = self.system().failover_timeouts();
-        (self.knows_election_timeout() && timeouts > 0).then(|| self.timers().limit_ms(timeouts))
-    }
-
-    /// Returns a default limit of a boot or a recovery, or more if elections take long.
-    pub(super) fn service_limit_ms(&self, default_ms: u64) -> u64 {
-        default_ms.max(self.timers().limit_ms(SERVICE_TIMEOUTS))
-    }
-
-    /// The time within which all nodes must serve after their first start.
-    pub(crate) fn boot_limit(&self) -> Duration {
-        let stated_s = self.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
-        if stated_s < systems::BOOT_LIMIT_S {
-            // The user has asked for a tight limit.
-            return Duration::from_secs(stated_s);
+/// Returns the heartbeat interval of nodes without `{heartbeat_ms}`, if it differs from the settings.
+///
+/// Step commands advance a leader by this time at once, so with CheckQuorum, one that is too long deposes
+/// it. One that is too short only costs steps.
+pub(super) fn assume_heartbeat_ms(plan: &Plan) -> Option<u64> {
+    let system = plan.system();
+    let assumed_ms = match system.settings.heartbeat_ms {
+        _ if system.passes("heartbeat_ms") => return None,
+        Some(stated_ms) => {
+            let scaled_ms =
+                stated_ms.saturating_mul(plan.election_ms()) / system.default_settings.election_ms.max(1);
+            // Nodes that get `{election_ms}` are likely to derive their heartbeat from it.
+            if system.passes("election_ms") { scaled_ms } else { scaled_ms.min(stated_ms) }
         }
-        Duration::from_millis(self.service_limit_ms(stated_s.saturating_mul(1000)))
-    }
+        None => systems::Settings::usual_heartbeat_ms(plan.election_ms()),
+    };
+    Some(assumed_ms.clamp(1, TIMEOUT_MAX_MS)).filter(|&assumed_ms| assumed_ms != plan.settings.heartbeat_ms)
+}
 
-    /// The lease that the calibration has found, unless the options choose the kind of reads.
-    fn measured_lease(&self) -> Option<Lease> {
-        let is_chosen = self.system().passes("lease_reads") || self.settings.reads == Reads::Serializable;
-        if is_chosen || self.expectations.consistency != Consistency::Linearizable {
-            return None;
-        }
-        // At another timeout, a lease has another length. But like a declared one, it must still be short.
-        let lease = self.calibration.measured?.lease();
-        (lease == Lease::Short || self.measured().is_some()).then_some(lease)
-    }
+/// Returns a default limit of a boot or a recovery, or more if elections take long.
+pub(super) fn service_limit_ms(plan: &Plan, default_ms: u64) -> u64 {
+    default_ms.max(plan.timers().limit_ms(SERVICE_TIMEOUTS))
+}
 
-    fn lease(&self) -> Lease {
-        let declared = if self.settings.reads == Reads::Lease { Lease::Short } else { Lease::Absent };
-        // A lease may exist only in situations that the measurement has not met.
-        self.measured_lease().filter(|&lease| lease != Lease::Absent).unwrap_or(declared)
+/// The time within which all nodes must serve after their first start.
+pub(crate) fn boot_limit(plan: &Plan) -> Duration {
+    let stated_s = plan.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
+    if stated_s < systems::BOOT_LIMIT_S {
+        // The user has asked for a tight limit.
+        return Duration::from_secs(stated_s);
     }
+    Duration::from_millis(service_limit_ms(plan, stated_s.saturating_mul(1000)))
+}
 
-    /// Whether a leader answers reads without its followers, so that the tests of leases apply.
-    pub(crate) fn has_lease(&self) -> bool {
-        self.lease() != Lease::Absent
+/// The lease that the calibration has found, unless the options choose the kind of reads.
+fn measured_lease(plan: &Plan) -> Option<Lease> {
+    let is_chosen = plan.system().passes("lease_reads") || plan.settings.reads == Reads::Serializable;
+    if is_chosen || plan.expectations.consistency != Consistency::Linearizable {
+        return None;
     }
+    // At another timeout, a lease has another length. But like a declared one, it must still be short.
+    let lease = plan.calibration.measured?.lease();
+    (lease == Lease::Short || plan.measured().is_some()).then_some(lease)
+}
 
-    /// Whether the calibration has seen that followers forward no writes.
-    pub(crate) fn redirects_writes(&self) -> bool {
-        self.calibration.measured.is_some_and(|measured| measured.redirects_writes)
-    }
+fn lease(plan: &Plan) -> Lease {
+    let declared = if plan.settings.reads == Reads::Lease { Lease::Short } else { Lease::Absent };
+    // A lease may exist only in situations that the measurement has not met.
+    measured_lease(plan).filter(|&lease| lease != Lease::Absent).unwrap_or(declared)
+}
 
-    /// The longest time for which a leader may answer reads by itself; `None` if no lease excuses that.
-    pub(crate) fn longest_lease(&self) -> Option<Duration> {
-        let is_valid = self.lease() == Lease::Short || (self.has_lease() && self.forbids_drift());
-        is_valid.then(|| Duration::from_millis(self.election_ms()))
-    }
+/// Whether a leader answers reads without its followers, so that the tests of leases apply.
+pub(crate) fn has_lease(plan: &Plan) -> bool {
+    lease(plan) != Lease::Absent
+}
 
-    /// Whether the stepped calibration run can measure the timers of such a cluster.
-    pub(super) fn is_measurable(&self) -> bool {
-        let has_status = self.system().file.description.leader.as_ref().is_some_and(|it| it.status.is_some());
-        let shown = &self.expectations.shown;
-        self.nodes >= 3
-            && (shown.contains(Observable::Role) || (has_status && shown.contains(Observable::Term)))
-            && !self.has_members_without_clients()
-    }
+/// The longest time for which a leader may answer reads by itself; `None` if no lease excuses that.
+pub(crate) fn longest_lease(plan: &Plan) -> Option<Duration> {
+    let is_valid = lease(plan) == Lease::Short || (has_lease(plan) && forbids_drift(plan));
+    is_valid.then(|| Duration::from_millis(plan.election_ms()))
+}
 
-    fn has_failed_measurement(&self) -> bool {
-        let was_stepped = self.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
-        was_stepped && self.is_measurable() && self.calibration.measured.is_none()
-    }
+/// Whether the stepped calibration run can measure the timers of such a cluster.
+pub(super) fn is_measurable(plan: &Plan) -> bool {
+    let has_status = plan.system().file.description.leader.as_ref().is_some_and(|it| it.status.is_some());
+    let shown = &plan.expectations.shown;
+    plan.nodes >= 3
+        && (shown.contains(Observable::Role) || (has_status && shown.contains(Observable::Term)))
+        && !plan.has_members_without_clients()
+}
 
-    /// What the measurement has changed about the description.
-    pub(crate) fn timer_remarks(&self) -> Vec<TimerRemark> {
-        let mut remarks = Vec::new();
-        let stated_ms = self.settings.election_ms;
-        if self.election_ms() != stated_ms && self.system().knows_election_timeout() {
-            remarks.push(TimerRemark::OtherTimeout { stated_ms, measured_ms: self.election_ms() });
-        }
-        if self.has_failed_measurement() {
-            remarks.push(TimerRemark::Unmeasured);
-        }
-        remarks.extend(match self.measured_lease() {
-            Some(Lease::Absent) if self.settings.reads == Reads::Lease => Some(TimerRemark::NoLease),
-            Some(Lease::Absent) | None => None,
-            Some(_) if self.longest_lease().is_some() => Some(TimerRemark::Lease),
-            Some(_) => Some(TimerRemark::LongLease),
-        });
-        remarks
+fn has_failed_measurement(plan: &Plan) -> bool {
+    let was_stepped = plan.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
+    was_stepped && is_measurable(plan) && plan.calibration.measured.is_none()
+}
+
+/// What the measurement has changed about the description.
+pub(crate) fn remarks(plan: &Plan) -> Vec<TimerRemark> {
+    let mut remarks = Vec::new();
+    let stated_ms = plan.settings.election_ms;
+    if plan.election_ms() != stated_ms && plan.system().knows_election_timeout() {
+        remarks.push(TimerRemark::OtherTimeout { stated_ms, measured_ms: plan.election_ms() });
     }
+    if has_failed_measurement(plan) {
+        remarks.push(TimerRemark::Unmeasured);
+    }
+    remarks.extend(match measured_lease(plan) {
+        Some(Lease::Absent) if plan.settings.reads == Reads::Lease => Some(TimerRemark::NoLease),
+        Some(Lease::Absent) | None => None,
+        Some(_) if longest_lease(plan).is_some() => Some(TimerRemark::Lease),
+        Some(_) => Some(TimerRemark::LongLease),
+    });
+    remarks
+}
+
+/// Whether the description rules out a clock fault, so that even step commands must keep the clocks
+/// together.
+pub(crate) fn forbids_drift(plan: &Plan) -> bool {
+    let mut restricted = plan.system().excluded_faults.keys().chain(plan.system().opt_in_faults.keys());
+    restricted.any(|fault| fault.starts_with("clock-"))
 }

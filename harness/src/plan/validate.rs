@@ -44,339 +44,320 @@ pub fn raft_kv_rules(bug: Option<&str>) -> Result<&'static Rules> {
     }
 }
 
-impl Plan {
-    /// Checks the values of the plan like options of the command line, because a plan may have been edited.
-    /// Does not check whether this machine and the system can run the plan, because some commands read a plan
-    /// without starting nodes (see [`systems::System::check`]).
-    ///
-    /// # Errors
-    ///
-    /// Returns a usage error that names the invalid field and the file at `path`, from which the plan was
-    /// read.
-    pub(crate) fn check(&self, path: &Path) -> Result<()> {
-        self.check_fields().map_err(|error| error.within(path.display()))
+/// Checks the values of the plan like options of the command line, because a plan may have been edited.
+/// Does not check whether this machine and the system can run the plan, because some commands read a plan
+/// without starting nodes (see [`systems::System::check`]).
+///
+/// # Errors
+///
+/// Returns a usage error that names the invalid field and the file at `path`, from which the plan was
+/// read.
+pub(crate) fn check(plan: &Plan, path: &Path) -> Result<()> {
+    check_fields(plan).map_err(|error| error.within(path.display()))
+}
+
+fn check_fields(plan: &Plan) -> Result<()> {
+    if plan.seed > super::SEED_MAX {
+        return Err(Error::usage(format!("seed: it must be at most {}", super::SEED_MAX)));
     }
 
-    fn check_fields(&self) -> Result<()> {
-        if self.seed > super::SEED_MAX {
-            return Err(Error::usage(format!("seed: it must be at most {}", super::SEED_MAX)));
-        }
+    check_expectations(plan)?;
+    // The rest of a published plan is checked when it gets its description.
+    if plan.outline.is_none() {
+        check_with_description(plan)?;
+    }
+    plan.schedule.0.iter().try_for_each(|script| check_script(script, &plan.topology()))
+}
 
-        self.check_expectations()?;
-        // The rest of a published plan is checked when it gets its description.
-        if self.outline.is_none() {
-            self.check_with_description()?;
-        }
-        self.schedule.0.iter().try_for_each(|script| check_script(script, &self.topology()))
+/// Checks what the checkers take from a plan.
+pub(super) fn check_expectations(plan: &Plan) -> Result<()> {
+    let expected = &plan.expectations;
+    check_size(plan)?;
+    if let Some(node) = expected.nodes.iter().find(|node| !(1..=plan.nodes).contains(&node.0)) {
+        return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
+    }
+    let mut grouped = expected.groups.iter().flat_map(|group| &group.nodes);
+    if let Some(node) = grouped.find(|node| !(1..=NODES_MAX).contains(&node.0)) {
+        return Err(Error::usage(format!("expectations.groups: {node} does not exist")));
     }
 
-    /// Checks what the checkers take from a plan.
-    pub(super) fn check_expectations(&self) -> Result<()> {
-        let expected = &self.expectations;
-        self.check_size()?;
-        if let Some(node) = expected.nodes.iter().find(|node| !(1..=self.nodes).contains(&node.0)) {
-            return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
-        }
-        let mut grouped = expected.groups.iter().flat_map(|group| &group.nodes);
-        if let Some(node) = grouped.find(|node| !(1..=NODES_MAX).contains(&node.0)) {
-            return Err(Error::usage(format!("expectations.groups: {node} does not exist")));
-        }
+    time_within("--recovery-limit", expected.recovery_limit_ms.max(1), STAGE_MAX_S * 1000)?;
+    time_within("--unavailable-max", expected.unavailable_max_ms.unwrap_or(1), STAGE_MAX_S * 1000)?;
+    if let Consistency::StaleWithinMs(bound_ms) = expected.consistency
+        && bound_ms > STAGE_MAX_S * 1000
+    {
+        let message = format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", STAGE_MAX_S * 1000);
+        return Err(Error::usage(message));
+    }
+    Ok(())
+}
 
-        time_within("--recovery-limit", expected.recovery_limit_ms.max(1), STAGE_MAX_S * 1000)?;
-        time_within("--unavailable-max", expected.unavailable_max_ms.unwrap_or(1), STAGE_MAX_S * 1000)?;
-        if let Consistency::StaleWithinMs(bound_ms) = expected.consistency
-            && bound_ms > STAGE_MAX_S * 1000
-        {
-            let message =
-                format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", STAGE_MAX_S * 1000);
-            return Err(Error::usage(message));
-        }
-        Ok(())
+fn check_size(plan: &Plan) -> Result<()> {
+    if (1..=NODES_MAX).contains(&plan.nodes) {
+        return Ok(());
+    }
+    Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", plan.nodes)))
+}
+
+fn check_with_description(plan: &Plan) -> Result<()> {
+    // The names of the system and of the bug must be known, because they are used as names of
+    // directories.
+    let name = &systems::resolve(&plan.system, plan.described.as_ref())?.name;
+    raft_kv_rules(plan.settings.bug.as_deref())?;
+    check_ranges(plan)?;
+    if *name != plan.system {
+        let message = format!("system: `{}` differs from the name {name} in its description", plan.system);
+        return Err(Error::usage(message));
     }
 
-    fn check_size(&self) -> Result<()> {
-        if (1..=NODES_MAX).contains(&self.nodes) {
-            return Ok(());
-        }
-        Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", self.nodes)))
+    if plan.program.is_some() && plan.described.is_none() {
+        return Err(Error::usage(format!("program: {name} is built into harness")));
+    }
+    if plan.described.is_some() && plan.program.is_none() {
+        return Err(Error::usage(format!("program: the program of {name} is missing")));
+    }
+    if plan.other_program.is_some() && plan.program.is_none() {
+        return Err(Error::usage("other_program: the plan has no first program"));
+    }
+    Ok(())
+}
+
+/// Checks that the system supports the settings and the workload of the plan.
+///
+/// # Errors
+///
+/// Returns a usage error that names the corresponding option of the command line.
+pub fn check_system(plan: &Plan) -> Result<()> {
+    let system = plan.system();
+    supported_operations(plan)?;
+    for injection in plan.schedule.injections() {
+        check_injection(plan, injection.fault, &injection.params)
+            .map_err(|error| error.within(injection.fault.name))?;
+    }
+    maintenance::check(plan, &plan.schedule, system)
+}
+
+/// Checks that all values are in range.
+pub(super) fn check_ranges(plan: &Plan) -> Result<()> {
+    plan.settings.check()?;
+    plan.calibration.measured.iter().try_for_each(super::Measured::check)?;
+    within("assumed_heartbeat_ms", plan.heartbeat_ms(), TIMEOUT_MAX_MS)?;
+    check_consistency(plan)?;
+
+    // The version is used as the name of a directory, so it must not contain path separators.
+    if let Some(program) = plan
+        .program
+        .iter()
+        .chain(&plan.other_program)
+        .find(|program| !program.version.is_empty() && !is_plain_name(&program.version))
+    {
+        return Err(Error::usage(format!("`{}` is not a version of {}", program.version, plan.system)));
     }
 
-    fn check_with_description(&self) -> Result<()> {
-        // The names of the system and of the bug must be known, because they are used as names of
-        // directories.
-        let name = &systems::resolve(&self.system, self.described.as_ref())?.name;
-        raft_kv_rules(self.settings.bug.as_deref())?;
-        self.check_ranges()?;
-        if *name != self.system {
-            let message =
-                format!("system: `{}` differs from the name {name} in its description", self.system);
-            return Err(Error::usage(message));
-        }
+    check_size(plan)?;
+    let topology = plan.topology();
+    if topology.0[0].nodes.is_empty() {
+        return Err(Error::usage(format!(
+            "--nodes {}: that counts the voters of all groups, and leaves no node for [node]",
+            plan.nodes
+        )));
+    }
+    if topology.all().len() > NODES_MAX.into() {
+        return Err(Error::usage(format!(
+            "--nodes {}: with all groups, that makes more than {NODES_MAX} nodes",
+            plan.nodes
+        )));
+    }
+    plan.settings.parameters.check(plan.system(), plan.nodes)?;
 
-        if self.program.is_some() && self.described.is_none() {
-            return Err(Error::usage(format!("program: {name} is built into harness")));
+    within("--concurrency", plan.concurrency.into(), PROCESSES_MAX.into())?;
+    within("--rate", plan.rate.into(), RATE_MAX.into())?;
+    time_within("--operation-timeout", plan.operation_timeout_ms, TIMEOUT_MAX_MS)?;
+    time_within("--operation-timeout", plan.short_timeout_ms.unwrap_or(1), TIMEOUT_MAX_MS)?;
+
+    if let Some(bytes) = plan.value_bytes {
+        // raft-kv refuses a larger request, so the cluster would seem not to serve.
+        within("--value-bytes", bytes.into(), if plan.system().is_built_in { 1 << 20 } else { 64 << 20 })?;
+        if plan.client_options().object != Object::Register || !plan.system().client.takes_large_values() {
+            return Err(Error::usage("--value-bytes: these clients cannot make values large")
+                .help("choose --workload register; the client's table needs `large_values = true`"));
         }
-        if self.described.is_some() && self.program.is_none() {
-            return Err(Error::usage(format!("program: the program of {name} is missing")));
-        }
-        if self.other_program.is_some() && self.program.is_none() {
-            return Err(Error::usage("other_program: the plan has no first program"));
-        }
-        Ok(())
     }
 
-    /// Checks that the system supports the settings and the workload of the plan.
-    ///
-    /// # Errors
-    ///
-    /// Returns a usage error that names the corresponding option of the command line.
-    pub fn check_system(&self) -> Result<()> {
-        let system = self.system();
-        self.supported_operations()?;
-        for injection in self.schedule.injections() {
-            self.check_injection(injection.fault, &injection.params)
-                .map_err(|error| error.within(injection.fault.name))?;
-        }
-        maintenance::check(self, &self.schedule, system)
+    time_within("--tcp rto_min_ms", plan.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
+    within("--tcp initial_window", plan.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
+    if !is_plain_name(&plan.tcp.congestion) || plan.tcp.congestion.len() > TCP_NAME_BYTES_MAX {
+        return Err(Error::usage("--tcp congestion must be the name of an algorithm, such as cubic or reno"));
     }
 
-    /// Checks that all values are in range.
-    pub(super) fn check_ranges(&self) -> Result<()> {
-        self.settings.check()?;
-        self.calibration.measured.iter().try_for_each(super::Measured::check)?;
-        within("assumed_heartbeat_ms", self.heartbeat_ms(), TIMEOUT_MAX_MS)?;
-        self.check_consistency()?;
+    time_within("--time-limit", plan.time_limit_ms, STAGE_MAX_S * 1000)?;
+    time_within("--recovery-limit", plan.recovery_limit_ms, STAGE_MAX_S * 1000)?;
+    check_expectations(plan)
+}
 
-        // The version is used as the name of a directory, so it must not contain path separators.
-        if let Some(program) = self
-            .program
-            .iter()
-            .chain(&self.other_program)
-            .find(|program| !program.version.is_empty() && !is_plain_name(&program.version))
-        {
-            return Err(Error::usage(format!("`{}` is not a version of {}", program.version, self.system)));
-        }
+/// Whether the run checks a promise about time: a lease, the age of a read, or a stated outage limit.
+pub(super) fn checks_durations(plan: &Plan) -> bool {
+    plan.workloads().into_iter().any(Workload::has_leases)
+        || matches!(plan.expectations.consistency, Consistency::StaleWithinMs(_))
+        || plan.expectations.unavailable_max_ms.is_some()
+}
 
-        self.check_size()?;
-        let topology = self.topology();
-        if topology.0[0].nodes.is_empty() {
-            return Err(Error::usage(format!(
-                "--nodes {}: that counts the voters of all groups, and leaves no node for [node]",
-                self.nodes
-            )));
-        }
-        if topology.all().len() > NODES_MAX.into() {
-            return Err(Error::usage(format!(
-                "--nodes {}: with all groups, that makes more than {NODES_MAX} nodes",
-                self.nodes
-            )));
-        }
-        self.settings.parameters.check(self.system(), self.nodes)?;
-
-        within("--concurrency", self.concurrency.into(), PROCESSES_MAX.into())?;
-        within("--rate", self.rate.into(), RATE_MAX.into())?;
-        time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
-        time_within("--operation-timeout", self.short_timeout_ms.unwrap_or(1), TIMEOUT_MAX_MS)?;
-
-        if let Some(bytes) = self.value_bytes {
-            // raft-kv refuses a larger request, so the cluster would seem not to serve.
-            within(
-                "--value-bytes",
-                bytes.into(),
-                if self.system().is_built_in { 1 << 20 } else { 64 << 20 },
-            )?;
-            if self.client_options().object != Object::Register || !self.system().client.takes_large_values()
-            {
-                return Err(Error::usage("--value-bytes: these clients cannot make values large")
-                    .help("choose --workload register; the client's table needs `large_values = true`"));
+/// Returns those operations of the workload that the clients of the system support. Fails
+/// if the system does not support the settings or the workload.
+pub(super) fn supported_operations(plan: &Plan) -> Result<Vec<OpKind>> {
+    let system = plan.system();
+    refuse_unused("in a stepped run", &[("--tcp", plan.stepped && !plan.tcp.is_default())])?;
+    raft_kv_rules(plan.settings.bug.as_deref())?;
+    system.check(plan.nodes, plan.program.as_ref(), &plan.settings)?;
+    let mut kinds = Vec::new();
+    for workload in plan.workloads() {
+        for kind in operations_of(plan, workload)? {
+            if !kinds.contains(&kind) {
+                kinds.push(kind);
             }
         }
-
-        time_within("--tcp rto_min_ms", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
-        within("--tcp initial_window", self.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
-        if !is_plain_name(&self.tcp.congestion) || self.tcp.congestion.len() > TCP_NAME_BYTES_MAX {
-            return Err(Error::usage(
-                "--tcp congestion must be the name of an algorithm, such as cubic or reno",
-            ));
-        }
-
-        time_within("--time-limit", self.time_limit_ms, STAGE_MAX_S * 1000)?;
-        time_within("--recovery-limit", self.recovery_limit_ms, STAGE_MAX_S * 1000)?;
-        self.check_expectations()
     }
+    Ok(kinds)
+}
 
-    /// Whether the run checks a promise about time: a lease, the age of a read, or a stated outage limit.
-    pub(super) fn checks_durations(&self) -> bool {
-        self.workloads().into_iter().any(Workload::has_leases)
-            || matches!(self.expectations.consistency, Consistency::StaleWithinMs(_))
-            || self.expectations.unavailable_max_ms.is_some()
+fn operations_of(plan: &Plan, workload: &Workload) -> Result<Vec<OpKind>> {
+    let system = plan.system();
+    let refuse = |reason: &str, others: &str| {
+        let message = format!("--workload {}: {} {reason}", workload.name, system.name);
+        Err(Error::usage(message).help(format!("choose --system etcd, or --workload {others}")))
+    };
+    if workload.lease.is_some() && !system.client.has_leases() {
+        return refuse("has no leases", "lock");
     }
-
-    /// Returns those operations of the workload that the clients of the system support. Fails
-    /// if the system does not support the settings or the workload.
-    pub(super) fn supported_operations(&self) -> Result<Vec<OpKind>> {
-        let system = self.system();
-        refuse_unused("in a stepped run", &[("--tcp", self.stepped && !self.tcp.is_default())])?;
-        raft_kv_rules(self.settings.bug.as_deref())?;
-        system.check(self.nodes, self.program.as_ref(), &self.settings)?;
-        let mut kinds = Vec::new();
-        for workload in self.workloads() {
-            for kind in self.operations_of(workload)? {
-                if !kinds.contains(&kind) {
-                    kinds.push(kind);
-                }
-            }
-        }
-        Ok(kinds)
+    if workload.guard == Guard::Unguarded && !system.client.has_unguarded_updates() {
+        return refuse("has a client that guards every update of a list or counter", "append or counter");
     }
-
-    fn operations_of(&self, workload: &Workload) -> Result<Vec<OpKind>> {
-        let system = self.system();
-        let refuse = |reason: &str, others: &str| {
-            let message = format!("--workload {}: {} {reason}", workload.name, system.name);
-            Err(Error::usage(message).help(format!("choose --system etcd, or --workload {others}")))
-        };
-        if workload.lease.is_some() && !system.client.has_leases() {
-            return refuse("has no leases", "lock");
-        }
-        if workload.guard == Guard::Unguarded && !system.client.has_unguarded_updates() {
-            return refuse("has a client that guards every update of a list or counter", "append or counter");
-        }
-        if workload.operation_kinds.contains(&OpKind::Watch)
-            && !system.supports(workload.object, OpKind::Watch)
-        {
-            return refuse("has no client that watches from a revision", "register");
-        }
-        if workload.guard == Guard::Range && !system.client.has_leases() {
-            return refuse("has no transactions that compare ranges of keys", "register");
-        }
-        workload::operation_kinds(workload, system)
+    if workload.operation_kinds.contains(&OpKind::Watch) && !system.supports(workload.object, OpKind::Watch) {
+        return refuse("has no client that watches from a revision", "register");
     }
-
-    /// Refuses a consistency level that no checker supports for the workload, because every verdict would be
-    /// unknown.
-    pub(super) fn check_consistency(&self) -> Result<()> {
-        workload::find_all(&self.workload)?
-            .into_iter()
-            .try_for_each(|workload| self.check_consistency_of(workload))
+    if workload.guard == Guard::Range && !system.client.has_leases() {
+        return refuse("has no transactions that compare ranges of keys", "register");
     }
+    workload::operation_kinds(workload, system)
+}
 
-    fn check_consistency_of(&self, workload: &Workload) -> Result<()> {
-        let &Workload { name, object, consistency: usual, .. } = workload;
-        let refuse = |message: String, help: &str| Err(Error::usage(message).help(help));
-        match self.expectations.consistency {
-            level if object == Object::Custom && level != usual => refuse(
-                format!("--consistency has no effect on the workload {name}"),
-                "your program `workload.check` decides what is correct",
+/// Refuses a consistency level that no checker supports for the workload, because every verdict would be
+/// unknown.
+pub(super) fn check_consistency(plan: &Plan) -> Result<()> {
+    workload::find_all(&plan.workload)?
+        .into_iter()
+        .try_for_each(|workload| check_consistency_of(plan, workload))
+}
+
+fn check_consistency_of(plan: &Plan, workload: &Workload) -> Result<()> {
+    let &Workload { name, object, consistency: usual, .. } = workload;
+    let refuse = |message: String, help: &str| Err(Error::usage(message).help(help));
+    match plan.expectations.consistency {
+        level if object == Object::Custom && level != usual => refuse(
+            format!("--consistency has no effect on the workload {name}"),
+            "your program `workload.check` decides what is correct",
+        ),
+        Consistency::Exclusive if object != Object::Election => refuse(
+            format!("--consistency exclusive: the workload {name} has no elections"),
+            "choose --workload election",
+        ),
+        Consistency::AtLeastOnce if usual != Consistency::AtLeastOnce => refuse(
+            format!("--consistency at-least-once: the workload {name} does not wait for redeliveries"),
+            "choose --workload work-queue",
+        ),
+        Consistency::Isolation(level) if object != Object::List => refuse(
+            format!("--consistency {level}: the workload {name} has no lists"),
+            "choose --workload txn or append",
+        ),
+        level @ (Consistency::Stale | Consistency::StaleWithinMs(_)) if object != Object::Register => refuse(
+            format!(
+                "--consistency {level}: the age of a read can be checked only for registers, not for {name}"
             ),
-            Consistency::Exclusive if object != Object::Election => refuse(
-                format!("--consistency exclusive: the workload {name} has no elections"),
-                "choose --workload election",
-            ),
-            Consistency::AtLeastOnce if usual != Consistency::AtLeastOnce => refuse(
-                format!("--consistency at-least-once: the workload {name} does not wait for redeliveries"),
-                "choose --workload work-queue",
-            ),
-            Consistency::Isolation(level) if object != Object::List => refuse(
-                format!("--consistency {level}: the workload {name} has no lists"),
-                "choose --workload txn or append",
-            ),
-            level @ (Consistency::Stale | Consistency::StaleWithinMs(_)) if object != Object::Register => {
-                refuse(
-                    format!(
-                        "--consistency {level}: the age of a read can be checked only for registers, not for {name}"
-                    ),
-                    "choose --workload register, or --consistency sequential",
-                )
-            }
-            _ => Ok(()),
+            "choose --workload register, or --consistency sequential",
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a script may hold messages and advance single clocks.
+fn check_step_commands(plan: &Plan) -> Result<()> {
+    let system = plan.system();
+    let has_sessions = plan.workloads().iter().any(|workload| workload.object == Object::Election);
+    if let Some(reason) = plan.calibration.obstacle(Trial::Stepping).filter(|_| !plan.stepped) {
+        return Err(Error::usage(format!("it needs a stepped run, which is not possible here: {reason}")));
+    }
+    let (reason, help) = if !plan.stepped {
+        ("it needs a stepped run", "add --mode stepped")
+    } else if !system.shows_leader {
+        ("the system does not show its leader", "add `library` or a [leader] section to its description")
+    } else if plan.expectations.unavailable_max_ms.is_some() {
+        ("held messages would count towards the limit of an outage", "leave out --unavailable-max")
+    } else if !plan.main_workload().is_plain() || has_sessions || checks_durations(plan) {
+        ("the promises of this workload rely on clocks", "choose --workload register")
+    } else {
+        return Ok(());
+    };
+    Err(Error::usage(reason).help(help))
+}
+
+/// Checks that the system has the process, the action and the failpoint that the settings of a fault
+/// name.
+pub(super) fn check_injection(plan: &Plan, fault: &Fault, params: &Params) -> Result<()> {
+    let name = &plan.system;
+    let is_late = is_before_boot(params);
+    if plan.stepped && fault.needs == Needs::Packets {
+        return Err(Error::usage("it acts through TCP's timers, which cannot be stepped")
+            .help("choose --mode real-time"));
+    }
+    if fault.needs == Needs::Steps {
+        check_step_commands(plan)?;
+    }
+    if fault.needs == Needs::Threads && !plan.stepped {
+        return Err(Error::usage("it needs a stepped run").help("add --mode stepped"));
+    }
+
+    if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
+        let further: Vec<_> = plan
+            .system()
+            .of_each_group()
+            .flat_map(|group| group.processes.keys())
+            .map(String::as_str)
+            .collect();
+        let error = Error::usage(format!("{name} has no process `{process}`"));
+        if further.is_empty() {
+            return Err(error
+                .help("remove the setting: without [processes] in a description, a node is a single unit"));
+        }
+        if process != MAIN_PROCESS && !further.contains(&process) {
+            return Err(error.help(format!("its processes are {MAIN_PROCESS}, {}", further.join(", "))));
         }
     }
 
-    /// Checks that a script may hold messages and advance single clocks.
-    fn check_step_commands(&self) -> Result<()> {
-        let system = self.system();
-        let has_sessions = self.workloads().iter().any(|workload| workload.object == Object::Election);
-        if let Some(reason) = self.calibration.obstacle(Trial::Stepping).filter(|_| !self.stepped) {
-            return Err(Error::usage(format!(
-                "it needs a stepped run, which is not possible here: {reason}"
-            )));
-        }
-        let (reason, help) = if !self.stepped {
-            ("it needs a stepped run", "add --mode stepped")
-        } else if !system.shows_leader {
-            ("the system does not show its leader", "add `library` or a [leader] section to its description")
-        } else if self.expectations.unavailable_max_ms.is_some() {
-            ("held messages would count towards the limit of an outage", "leave out --unavailable-max")
-        } else if !self.main_workload().is_plain() || has_sessions || self.checks_durations() {
-            ("the promises of this workload rely on clocks", "choose --workload register")
-        } else {
-            return Ok(());
-        };
-        Err(Error::usage(reason).help(help))
+    let system = plan.system();
+    if is_late && (!system.file.has(Action::Members) || system.starts_in_order() || !system.steps.is_empty())
+    {
+        return Err(Error::usage(format!(
+            "the harness cannot verify that {name} has a member that has never run"
+        ))
+        .help("it needs `actions.members`, and nodes that get all members on their command line"));
+    }
+    if is_late && system.prepares_data() {
+        return Err(Error::usage(format!("a fault in the first boot of {name} would hit the preparation of its data"))
+            .help("the node must start in an empty {data}: without `prepare`, `initial_files`, or a file or directory there"));
+    }
+    if is_late && params.optional_word(NAMED_PROCESS.name).is_some() {
+        return Err(Error::usage("`before=boot` applies to a whole node").help("remove `process`"));
     }
 
-    /// Checks that the system has the process, the action and the failpoint that the settings of a fault
-    /// name.
-    pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
-        let name = &self.system;
-        let is_late = is_before_boot(params);
-        if self.stepped && fault.needs == Needs::Packets {
-            return Err(Error::usage("it acts through TCP's timers, which cannot be stepped")
-                .help("choose --mode real-time"));
-        }
-        if fault.needs == Needs::Steps {
-            self.check_step_commands()?;
-        }
-        if fault.needs == Needs::Threads && !self.stepped {
-            return Err(Error::usage("it needs a stepped run").help("add --mode stepped"));
-        }
-
-        if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
-            let further: Vec<_> = self
-                .system()
-                .of_each_group()
-                .flat_map(|group| group.processes.keys())
-                .map(String::as_str)
-                .collect();
-            let error = Error::usage(format!("{name} has no process `{process}`"));
-            if further.is_empty() {
-                return Err(error.help(
-                    "remove the setting: without [processes] in a description, a node is a single unit",
-                ));
-            }
-            if process != MAIN_PROCESS && !further.contains(&process) {
-                return Err(error.help(format!("its processes are {MAIN_PROCESS}, {}", further.join(", "))));
-            }
-        }
-
-        let system = self.system();
-        if is_late
-            && (!system.file.has(Action::Members) || system.starts_in_order() || !system.steps.is_empty())
-        {
-            return Err(Error::usage(format!(
-                "the harness cannot verify that {name} has a member that has never run"
-            ))
-            .help("it needs `actions.members`, and nodes that get all members on their command line"));
-        }
-        if is_late && system.prepares_data() {
-            return Err(Error::usage(format!("a fault in the first boot of {name} would hit the preparation of its data"))
-                .help("the node must start in an empty {data}: without `prepare`, `initial_files`, or a file or directory there"));
-        }
-        if is_late && params.optional_word(NAMED_PROCESS.name).is_some() {
-            return Err(Error::usage("`before=boot` applies to a whole node").help("remove `process`"));
-        }
-
-        check_learners(params, system)?;
-        if let Some(point) = nemesis::faults::failpoint(params)
-            && let Some(points) = &self.system().failpoints
-            && !points.all().contains(&point)
-        {
-            return Err(Error::usage(format!("{name} has no failpoint `{point}`"))
-                .help(format!("its failpoints are {}", points.all().join(", "))));
-        }
-        Ok(())
+    check_learners(params, system)?;
+    if let Some(point) = nemesis::faults::failpoint(params)
+        && let Some(points) = &plan.system().failpoints
+        && !points.all().contains(&point)
+    {
+        return Err(Error::usage(format!("{name} has no failpoint `{point}`"))
+            .help(format!("its failpoints are {}", points.all().join(", "))));
     }
+    Ok(())
 }
 
 /// Checks each line of a script for this cluster.
@@ -405,7 +386,7 @@ pub(super) fn check_targets(script: &Script, topology: &Topology) -> Result<()> 
     }
 
     let mut faults = 0;
-    for step in &script.steps {
+    for step in &script.written() {
         script.check(step, faults, nodes).map_err(|error| Error::usage(format!("`{step}`: {error}")))?;
         faults += usize::from(matches!(step, Instruction::Inject(_)));
     }

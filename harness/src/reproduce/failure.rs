@@ -13,14 +13,14 @@ use evidence::history::{
 use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Topology};
 use nemesis::faults::Fault;
-use nemesis::script::{Injection, Instruction, Schedule, Script};
+use nemesis::script::{Injection, Instruction, Schedule};
 use nemesis::targets::Target;
 use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
 use super::scenario::{Candidate, FailedSteps};
 use crate::failures::{FaultNames, Occurrence, SavedViolation, SymptomKey};
-use crate::plan::{Plan, SHARED_TEST, Sharer};
+use crate::plan::{Plan, SHARED_TEST, Sharer, settings, shared};
 use crate::results::argument::Record;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::{RunDir, date};
@@ -149,11 +149,20 @@ fn suspects<'a>(
     plan: &'a Plan,
     evidence: &Evidence,
 ) -> &'a [Sharer] {
-    let alike =
-        sightings.iter().filter(|other| symptom.is_same_damage(&SymptomKey::from_symptom(&other.symptom)));
-    let first = alike.filter_map(|other| other.period).map(|(_, proof)| proof).min();
-    let begun = plan.sharers_until(&evidence.history, first.unwrap_or(Time::MAX));
-    if first.is_some() { &begun[begun.len().saturating_sub(1)..] } else { begun }
+    let mut proofs = Vec::new();
+    for sighting in sightings {
+        if let Some((_, proven)) = sighting.period
+            && symptom.is_same_damage(&SymptomKey::from_symptom(&sighting.symptom))
+        {
+            proofs.push(proven);
+        }
+    }
+
+    let Some(first_proof) = proofs.into_iter().min() else {
+        return shared::begun_until(plan, &evidence.history, Time::MAX);
+    };
+    let begun = shared::begun_until(plan, &evidence.history, first_proof);
+    &begun[begun.len().saturating_sub(1)..]
 }
 
 /// Returns the occurrences of a run that has ended with an error, and so has no verdict. `plan` serves if it
@@ -230,8 +239,8 @@ fn occurrence(
         system: system_of(plan),
         night: date(SystemTime::now()),
         seed: plan.seed,
-        settings: plan.setting_set(),
-        fixed: plan.own_fixed_settings(),
+        settings: settings::all(plan),
+        fixed: settings::own_fixed(plan),
         reproduction: candidate.reproduction(plan, &faults),
         faults,
         violations,
@@ -367,7 +376,7 @@ fn targeted(recorded: &Plan, evidence: &Evidence, injection: Option<usize>) -> P
         let script = plan.schedule.0[failed].clone();
         let times = if plan.stepped || script.late_founder().is_some() { 1 } else { REPETITIONS };
         plan.schedule.0.splice(failed.., vec![script; times]);
-        plan.expect_drawn_scripts();
+        return crate::plan::recorded::with_changed_scripts(plan);
     }
     plan
 }
@@ -392,8 +401,9 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
     // Then rewrite the random targets. The history numbers injections in the order of the schedule.
     let mut schedule = plan.schedule.clone();
     let mut numbers = 0..;
-    for Script { roles, steps, .. } in &mut schedule.0 {
-        for step in steps {
+    for script in &mut schedule.0 {
+        let mut roles = std::mem::take(&mut script.roles);
+        for step in script.steps_mut() {
             let Instruction::Inject(Injection { target, .. }) = step else { continue };
             let target = match target {
                 Target::Role(name) => roles.get_mut(name).expect("the plan has been checked"),
@@ -405,6 +415,7 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
                 *target = known;
             }
         }
+        script.roles = roles;
     }
 
     schedule

@@ -23,7 +23,8 @@ use systems::{System, fetch, shell};
 use super::scenario::programs_of;
 use crate::failures::{Occurrence, is_toml};
 use crate::plan::consent::{self, Admitted};
-use crate::plan::{FaultSource, Plan, Planner, Trial};
+use crate::plan::recorded::with_system;
+use crate::plan::{FaultSource, Plan, Planner, Trial, machine, outline, validate};
 use crate::results::symptom::system_of;
 use crate::run::calibrate::{Calibrated, Calibrator};
 use crate::run::child::is_interrupted;
@@ -84,7 +85,7 @@ enum Difference {
 }
 
 /// Finds out whether this machine can step a system that another machine has stepped. Returns the plan with
-/// that calibration, and in real time if it [must be](Plan::for_this_machine). The record of the calibration
+/// that calibration, and in real time if it [must be](machine::adapt). The record of the calibration
 /// run goes into `results`.
 pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<Admitted<Plan>> {
     // Only a timerfd makes that depend on both the system and the machine, and raft-kv has none.
@@ -101,7 +102,7 @@ pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<A
     }
     // The times of the plan rest on its own measurement.
     calibration.measured = plan.calibration.measured;
-    plan.admit(Plan { calibration, ..Plan::clone(plan) }.for_this_machine()?)
+    plan.admit(machine::adapt(Plan { calibration, ..Plan::clone(plan) })?)
 }
 
 /// Admits the plan from the file or run directory `record`, with the programs of this checkout.
@@ -126,7 +127,7 @@ pub(crate) fn localize(
     let keeps_version = version.is_none() && plan.system == recorded.system;
     let keeps_program = keeps_version && named.binary.is_none() && !system.is_built_in;
     let kept = if keeps_program { recorded.program.as_ref() } else { None };
-    let from_record = kept.filter(|program| recorded.was_given(program));
+    let from_record = kept.filter(|program| outline::was_given(recorded, program));
     plan.program = if let Some(path) = &named.binary {
         Some(program_at(path)?)
     } else if let Some(program) = from_record {
@@ -159,8 +160,8 @@ pub(crate) fn localize(
         spec.cluster.system = named.system.clone().or(spec.cluster.system.take());
         spec.cluster.binary = named.binary.clone().or(spec.cluster.binary.take());
     }
-    plan.check(record)?;
-    plan.check_system()?;
+    validate::check(&plan, record)?;
+    validate::check_system(&plan)?;
     let local = LocalSystem {
         system: plan.system_label(),
         description: plan.described.as_ref().map(|file| file.path.clone()),
@@ -205,35 +206,15 @@ pub(crate) fn admit_checker(recorded: &Plan, record: &Path, allows_programs: boo
     )
 }
 
-/// Returns the plan with another description, and with the evidence and the quirks that this one declares.
-pub(crate) fn with_system(recorded: &Plan, system: &System) -> Plan {
-    let mut plan = recorded.clone();
-    env!("CARGO_PKG_VERSION").clone_into(&mut plan.harness);
-    system.name.clone_into(&mut plan.system);
-    plan.described = system.recorded().cloned();
-    plan.outline = None;
-
-    // The digests of an outline can miss a change.
-    if recorded.outline.is_some() || !plan.changed_fields(recorded).is_empty() {
-        plan.expectations.shown = system.shown.clone();
-        let former = recorded.quirks();
-        plan.expectations.exceptions.retain(|exception, _| !former.contains(exception));
-        plan.expectations
-            .exceptions
-            .extend(system.recorded().iter().flat_map(|new| new.description.quirks()));
-    }
-    plan
-}
-
 /// Admits a recorded plan with the description and the programs of another one. Fails if they or this machine
 /// cannot run it.
 pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
     let mut plan = with_system(recorded, programs.system());
     plan.program.clone_from(&programs.program);
     plan.other_program.clone_from(&programs.other_program);
-    plan.check(Path::new("the plan of the failure"))?;
-    plan.check_system()?;
-    plan.check_machine()?;
+    validate::check(&plan, Path::new("the plan of the failure"))?;
+    validate::check_system(&plan)?;
+    machine::check(&plan)?;
     programs.admit(plan)
 }
 
@@ -366,7 +347,9 @@ fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
         if old != new {
             found.push(Difference::Moved { recorded: old.to_owned() });
         }
-        found.extend(recorded.changed_fields(plan).into_iter().map(|name| Difference::Field { name }));
+        found.extend(
+            outline::changed_fields(recorded, plan).into_iter().map(|name| Difference::Field { name }),
+        );
     }
 
     let old = digests(recorded);

@@ -9,7 +9,8 @@ use super::named::Named;
 use super::replay::Sought;
 use super::{scenario, settings};
 use crate::plan::consent::Admitted;
-use crate::plan::{FaultSource, Plan, Planner};
+use crate::plan::expectations::recorded;
+use crate::plan::{FaultSource, Plan, Planner, machine};
 use crate::run::calibrate::measure_for;
 use crate::spec::{Mode, RunSpec};
 
@@ -74,7 +75,7 @@ impl Plans {
         let targeted = with_programs(&in_mode(targeted, mode)?, &programs)?;
 
         // A record may have faults that this machine lacks, although its failure does not need them.
-        let runs_record = named.record.is_some() && programs.check_machine().is_ok();
+        let runs_record = named.record.is_some() && machine::check(&programs).is_ok();
         let recorded = if runs_record { programs } else { targeted.clone() };
         sought.has_other_mode = targeted.stepped != was_stepped && !sought.symptoms.is_empty();
         Ok(Self { recorded, targeted, sought, local })
@@ -106,7 +107,7 @@ fn with_measurement(programs: &Admitted<Plan>, plan: &Plan, results: &Path) -> R
 fn in_mode(plan: Plan, mode: Option<Mode>) -> Result<Plan> {
     match mode {
         Some(mode) if mode == plan.mode() => Ok(plan),
-        Some(mode) => Ok(plan.in_mode(mode)),
-        None => plan.for_this_machine(),
+        Some(mode) => Ok(recorded::in_mode(plan, mode)),
+        None => machine::adapt(plan),
     }
 }

@@ -18,6 +18,7 @@ use systems::error::Result;
 use super::failure::{faults_before, has_ordinal, of_error};
 use crate::failures::{FaultNames, Occurrence, Rate, SymptomKey};
 use crate::plan::Plan;
+use crate::plan::expectations::recorded;
 use crate::results::evidence::read_evidence;
 use crate::results::symptom::symptoms;
 use crate::run::child::RunResult;
@@ -257,7 +258,7 @@ pub(crate) fn neighbours(plan: &Plan) -> u32 {
 /// neighbour.
 pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
     let mut plan = varied(plan, nth);
-    for step in plan.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+    for step in plan.schedule.steps_mut() {
         if let Instruction::Inject(injection) = step
             && has_ordinal(injection.fault)
         {
@@ -274,5 +275,5 @@ pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
 pub(crate) fn real_time_control(symptom: &SymptomKey, plan: &Plan) -> Option<Plan> {
     let is_outage = symptom.kind.parse().is_ok_and(ViolationKind::is_lack_of_progress);
     let is_doubtful = plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps);
-    is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime))
+    is_doubtful.then(|| recorded::in_mode(plan.clone(), Mode::RealTime))
 }

@@ -12,6 +12,7 @@ use checkers::{Budget, CHECKERS, Verdict};
 use systems::error::{Error, Result};
 
 use crate::os::untrusted;
+use crate::plan::{outline, plan_file};
 use crate::report::files::judge_run;
 use crate::results::argument::Record;
 use crate::results::earlier::EarlierJudgement;
@@ -53,8 +54,8 @@ fn check_name(name: &str) -> Result<()> {
 }
 
 /// Copies the files that are needed to judge a run into an existing directory, and judges the copy. It will
-/// be uploaded or committed, so it gets the [published](crate::plan::Plan::published) plan. Files that will
-/// be committed are worth compressing.
+/// be uploaded or committed, so it gets the [published](crate::plan::outline::published) plan. Files that
+/// will be committed are worth compressing.
 ///
 /// # Errors
 ///
@@ -69,8 +70,8 @@ pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
     };
 
     let record = Record::from_run(run)?;
-    let plan = record.plan_to_run()?.published();
-    plan.write(&destination(&run.plan()))?;
+    let plan = outline::published(record.plan_to_run()?);
+    plan_file::write(&plan, &destination(&run.plan()))?;
     let first_line = record.evidence.history.header().to_line_with(&plan) + "\n";
     copy_history(run, &first_line, &destination(&run.history()))
         .map_err(|error| Error::io("copy", &run.history(), &error))?;

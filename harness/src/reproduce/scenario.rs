@@ -17,7 +17,7 @@ use systems::program::Program;
 use crate::failures::{FaultNames, Reproduction};
 use crate::os::output::{Syntax, write_beside};
 use crate::plan::consent::Admitted;
-use crate::plan::{FaultSource, Plan, Planner};
+use crate::plan::{FaultSource, Plan, Planner, Purpose, expectations, machine, options, outline};
 use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
 
 /// The name of the file in an example, and in the directory of `shrink`.
@@ -39,7 +39,7 @@ pub(super) struct Candidate {
 /// The required steps of a run that have failed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct FailedSteps {
-    /// Their step commands and waits.
+    /// The step commands and waits of these steps.
     commands: BTreeSet<String>,
 }
 
@@ -56,48 +56,46 @@ impl Candidate {
     /// Returns the scenario of a plan. Its `assert` lines stay only if the failure `is_assertion`.
     pub(super) fn new(plan: &Plan, is_assertion: bool) -> Self {
         let mut schedule = plan.schedule.clone();
-        schedule.0.iter_mut().for_each(|script| script.origins.clear());
+        schedule.0.iter_mut().for_each(Script::forget_origins);
         // Assertions do not count the ending, but a scenario file cannot say which script that is.
         if is_assertion {
             schedule.0.retain(|script| !script.is_ending);
         }
         if schedule.0.is_empty() {
-            schedule.0.push(Script { name: "no-faults".to_owned(), ..Script::default() });
+            schedule.0.push(Script::new("no-faults", []));
         }
 
         // In the original run, the clients continued after the last script until the time limit.
         if let rest_ms @ 2.. = plan.time_limit_ms.saturating_sub(plan.schedule.length_ms(0))
             && let Some(last) = schedule.0.last_mut()
         {
-            last.steps.extend([Instruction::Heal([].into()), Instruction::Wait(rest_ms)]);
+            last.extend([Instruction::Heal([].into()), Instruction::Wait(rest_ms)]);
         }
 
         // A scenario is written so that a correct system completes its required steps, and a replay that has
         // not done so proves nothing. But after random faults, a fix may rightly remove the awaited event.
         for script in &mut schedule.0 {
             if !plan.expectations.every_step && !script.has_hold() {
-                for step in &mut script.steps {
-                    *step = step.clone().optional();
-                }
+                script.steps_mut().for_each(Instruction::make_optional);
             }
         }
 
         let mut assertions = plan.expectations.bounds.clone();
         assertions.retain(|bound| bound.is_asserted && is_assertion);
-        Self { options: plan.scenario_options(), nodes: plan.nodes, schedule, assertions }
+        Self { options: options::scenario_options(plan), nodes: plan.nodes, schedule, assertions }
     }
 
     /// Makes the steps optional that have failed in a run with the failure, which therefore does not need
     /// them.
     pub(super) fn waive(&mut self, failed: &FailedSteps) {
-        for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+        for step in self.schedule.steps_mut() {
             let has_failed = match &*step {
                 Instruction::StepCommand(command) => failed.commands.contains(&command.to_string()),
                 Instruction::Until(condition, _) => failed.commands.contains(&format!("until {condition}")),
                 _ => false,
             };
             if has_failed {
-                *step = step.clone().optional();
+                step.make_optional();
             }
         }
     }
@@ -117,7 +115,7 @@ impl Candidate {
             programs,
             seed: plan.seed,
             optional_faults: &self.faults() - required,
-            excuses_disruption: plan.excuses_disruption(),
+            excuses_disruption: expectations::excuses_disruption(plan),
             scenario: self.to_toml(),
             ..Reproduction::default()
         }
@@ -133,14 +131,14 @@ impl Candidate {
             .flat_map(|same| same.chunks(scenario::REPEAT_MAX))
             .enumerate()
         {
-            let Script { name, roles, steps, .. } = &same[0];
+            let Script { name, roles, .. } = &same[0];
             // The changes of a variant follow a comma, and shrinking may have removed them.
             let name = name
                 .split(',')
                 .next()
                 .unwrap_or(name)
                 .replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-            let mut lines: Vec<_> = steps.iter().map(Instruction::to_string).collect();
+            let mut lines: Vec<_> = same[0].written().iter().map(Instruction::to_string).collect();
             if lines.is_empty() {
                 // The failure needs no fault, but a scenario must have at least one line.
                 lines.push(Instruction::Wait(0).to_string());
@@ -182,17 +180,16 @@ pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
     let current = std::env::current_dir().unwrap_or_default();
     let short =
         |path: &Path| Path::new(".").join(path.strip_prefix(&current).unwrap_or(path)).display().to_string();
-    let description = plan.description_path().filter(|path| path.is_absolute());
-    // A plan from another checkout has the path that its user typed, which may lead to the same file here.
-    let typed = plan.spec.as_ref().and_then(|spec| spec.cluster.system.as_deref()).map(Path::new);
-    let typed = typed.filter(|path| path.is_relative() && path.is_file()).map(|path| current.join(path));
-    let description =
-        description.map(|path| typed.as_deref().filter(|_| !path.starts_with(&current)).unwrap_or(path));
-    let mut system = description.map_or_else(|| plan.system.clone(), short);
+    let mut system = match description_here(plan, &current) {
+        Some(path) => short(&path),
+        None => plan.system.clone(),
+    };
     let mut spec = RunSpec::default();
     match &plan.program {
         Some(program) if program.package.is_some() => system += &format!("@{}", program.version),
-        Some(program) if plan.was_given(program) => spec.cluster.binary = Some(short(&program.path)),
+        Some(program) if outline::was_given(plan, program) => {
+            spec.cluster.binary = Some(short(&program.path));
+        }
         _ => {}
     }
     let name =
@@ -201,6 +198,19 @@ pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
     spec.cluster.system = (system != SYSTEM).then_some(system);
     spec.cluster.bug.clone_from(&plan.settings.bug);
     spec
+}
+
+/// The path of a user's description, as seen from the `current` directory; `None` for a bundled system.
+fn description_here(plan: &Plan, current: &Path) -> Option<PathBuf> {
+    let recorded = plan.description_path().filter(|path| path.is_absolute())?;
+    // A plan from another checkout has the path that its user typed, which may lead to the same file here.
+    let typed = plan.spec.as_ref().and_then(|spec| spec.cluster.system.as_deref()).map(Path::new);
+    match typed {
+        Some(typed) if !recorded.starts_with(current) && typed.is_relative() && typed.is_file() => {
+            Some(current.join(typed))
+        }
+        _ => Some(recorded.to_owned()),
+    }
 }
 
 /// Whether a scenario asks for a stepped run.
@@ -216,6 +226,22 @@ pub(crate) fn is_stepped(reproduction: &Reproduction) -> bool {
 /// Fails if the scenario has a mistake, or if these programs or this machine cannot run it with all its
 /// other options.
 pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
+    plan_with(reproduction, programs, true)
+}
+
+/// Like [`plan`], but the steps may fail, because an edit may remove the event for which a line waits.
+pub(super) fn plan_for_shrinking(
+    reproduction: &Reproduction,
+    programs: &Admitted<Plan>,
+) -> Result<Admitted<Plan>> {
+    plan_with(reproduction, programs, false)
+}
+
+fn plan_with(
+    reproduction: &Reproduction,
+    programs: &Admitted<Plan>,
+    requires_steps: bool,
+) -> Result<Admitted<Plan>> {
     let source = FaultSource::Named(scenario::read(FILE, &reproduction.scenario)?);
     let mode = is_stepped(reproduction).then_some(Mode::Stepped);
     let given = RunSpec { other_version: None, mode, ..programs_of(programs) };
@@ -228,23 +254,17 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
         return Err(Error::usage(format!("the scenario cannot have its option {option}")));
     }
 
-    let mut plan = planner.plan(reproduction.seed)?.for_this_machine()?;
+    let purpose = Purpose::Reproduction {
+        optional_faults: reproduction.optional_faults.clone(),
+        is_drawn: reproduction.excuses_disruption,
+        requires_steps,
+    };
+    let mut plan = machine::adapt(planner.plan_for(&purpose, reproduction.seed)?)?;
     // A smaller form of a test is still that test, so the same acceptances apply to it.
     plan.test.clone_from(&programs.test);
     plan.case.clone_from(&programs.case);
-    if reproduction.excuses_disruption {
-        plan.expect_service(true);
-    }
-    plan.expectations.faults.retain(|fault| !reproduction.optional_faults.contains(&fault.name));
 
-    // Of many scripts in a row, some find nothing to act on, as in the search that has drawn them.
-    if plan.schedule.0.len() > 1 {
-        for fault in &mut plan.expectations.faults {
-            fault.times = fault.times.div_ceil(2);
-        }
-    }
-
-    plan.check_machine()?;
+    machine::check(&plan)?;
     programs.admit(plan)
 }
 

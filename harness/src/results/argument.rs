@@ -26,7 +26,7 @@ use super::judgement::{Judgement, judge, judgement};
 use super::locate::{is_run, locate};
 use super::run_dir::RunDir;
 use super::{appendix, findings, history_file, steps};
-use crate::plan::Plan;
+use crate::plan::{Plan, plan_file};
 
 /// The record that commands open by default.
 pub(crate) const LATEST: &str = "results/latest";
@@ -117,7 +117,7 @@ impl Record {
                     .help("name the directory of its run, which has plan.json")
             }
         })?;
-        plan.require_whole().map(|()| plan)
+        plan_file::require_whole(plan).map(|()| plan)
     }
 
     /// Runs the checkers for which the record has enough evidence. Writes no file.

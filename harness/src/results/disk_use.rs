@@ -18,7 +18,7 @@ static VARIABLE: LazyLock<Regex> = LazyLock::new(|| {
 pub(crate) struct DiskUse {
     /// A value for the setting `path` of a disk fault.
     pub path: String,
-    /// A value for its setting `operation`.
+    /// A value for the setting `operation` of a disk fault.
     pub operation: String,
 }
 

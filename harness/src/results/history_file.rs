@@ -13,7 +13,7 @@ use super::argument::{Imported, Record};
 use super::evidence::{check_belongs, damaged, read_history};
 use super::history_source::{HistoryInput, HistorySource, STDIN};
 use crate::os::untrusted::unreadable;
-use crate::plan::Plan;
+use crate::plan::{Plan, plan_file};
 
 /// The number of bytes that show whether a history is in the format of the harness.
 const START_BYTES: usize = 512;
@@ -119,7 +119,7 @@ fn read_own(
     let fields: serde_json::Value = serde_json::from_str(&header).unwrap_or_default();
     let mut plan = None;
     if let Some(text) = fields.get("plan").map(ToString::to_string) {
-        let parsed = Plan::parse_recorded(&text, Path::new("its plan"));
+        let parsed = plan_file::parse_recorded(&text, Path::new("its plan"));
         match parsed.and_then(|parsed| check_belongs(&parsed, &history).map(|()| parsed)) {
             Ok(parsed) => plan = Some(Box::new(parsed)),
             Err(error) if error.origin == ErrorOrigin::NewerVersion => return Err(error.within(name)),

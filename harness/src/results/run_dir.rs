@@ -15,6 +15,7 @@
 //!                      disk.log (requests to the disk, if disk faults were injected; kept on failure)
 //! ```
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -25,15 +26,13 @@ use evidence::history::NodeId;
 use regex::Regex;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use std::collections::BTreeSet;
-
-use super::disk_use::DiskUse;
 use systems::error::{Error, Result};
 
+use super::disk_use::DiskUse;
 use super::locate::FAILURE;
 use crate::os::logs::times_path;
 use crate::os::untrusted;
-use crate::plan::Plan;
+use crate::plan::{Plan, plan_file};
 
 /// The purpose of a run directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +71,7 @@ impl RunDir {
             let data = run.data(node);
             fs::create_dir_all(&data).map_err(|error| Error::io("create", &data, &error))?;
         }
-        plan.write(&run.plan())?;
+        plan_file::write(plan, &run.plan())?;
         Ok(run)
     }
 
@@ -172,9 +171,9 @@ impl RunDir {
         self.history().extension() == Some("gz".as_ref())
     }
 
-    /// Reads the plan of the run, [as far as this version can](Plan::parse_recorded).
+    /// Reads the plan of the run, [as far as this version can](plan_file::parse_recorded).
     pub fn read_plan(&self) -> Result<Plan> {
-        Plan::parse_recorded(&untrusted::read_text(&self.path, &self.plan())?, &self.plan())
+        plan_file::parse_recorded(&untrusted::read_text(&self.path, &self.plan())?, &self.plan())
     }
 
     /// The path of the run directory.

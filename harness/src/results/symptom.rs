@@ -211,8 +211,8 @@ impl Symptom {
         self.kind == SymptomKind::Unknown(UnknownReason::Shortage)
     }
 
-    /// Whether it is a violation, an unexpected exit or a node's growth, as opposed to something that kept
-    /// the run from being judged.
+    /// Whether the symptom is a violation, an unexpected exit or a node's growth, as opposed to something
+    /// that kept the run from being judged.
     pub(crate) fn is_of_system(&self) -> bool {
         matches!(
             self.kind,

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::os::logs;
 use crate::os::stop::StopRequest;
-use crate::plan::Plan;
+use crate::plan::{Plan, timers};
 use crate::run::cluster::{RunningCluster, UnexpectedExit};
 use crate::run::event::{self, Leader, Stage};
 use crate::run::overload;
@@ -92,7 +92,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     match late {
         None => serve(&nodes).await?,
         Some(late) => {
-            let limit = plan.boot_limit() / LATE_FOUNDER_PART;
+            let limit = timers::boot_limit(plan) / LATE_FOUNDER_PART;
             match timeout(limit, serve(&nodes)).await {
                 Ok(served) => served?,
                 // Some systems do not serve until all initial members have started. Start the last one too;
@@ -198,7 +198,7 @@ async fn wait_until_serving(
     began: Instant,
     stop: &StopRequest,
 ) -> Result<()> {
-    let limit_s = plan.boot_limit().as_secs();
+    let limit_s = timers::boot_limit(plan).as_secs();
     let mut options = first_probe_options(plan);
     let mut client = cluster.specs.client(node, options);
     let mut marker = Marker::new(plan, cluster, node);

@@ -31,20 +31,26 @@ pub(super) fn note(key: String, trial: &Admitted<Plan>, measured: Measured) {
 /// Whether all violations of a run depend on timers that a new measurement contradicts. That measurement
 /// replaces the one in the cache, and its record is kept in `directory`.
 pub(crate) fn explain(findings: &[Finding], plan: &Plan, results: &Path, directory: &Path) -> bool {
-    let kinds = findings.iter().flat_map(|finding| &finding.violations).map(|violation| violation.kind);
-    let mut violations = kinds.filter(|kind| kind.is_violation()).peekable();
-    if violations.peek().is_none() || !violations.all(ViolationKind::depends_on_timers) {
+    let violations = findings.iter().flat_map(|finding| &finding.violations);
+    let kinds: Vec<_> =
+        violations.map(|violation| violation.kind).filter(|kind| kind.is_violation()).collect();
+    if kinds.is_empty() || !kinds.into_iter().all(ViolationKind::depends_on_timers) {
         return false;
     }
 
     let calibrator =
         Calibrator::new(results, &is_interrupted).within(directory).without_cache().without_cpu_limit();
-    let mut taken = TAKEN.lock();
-    taken.values_mut().filter(|cached| plan.measured() == Some(cached.measured)).any(|cached| {
-        *cached.is_outdated.get_or_insert_with(|| {
-            calibrator.measure(&cached.trial).is_some_and(|fresh| differ(&cached.measured, &fresh))
-        })
-    })
+    for cached in TAKEN.lock().values_mut().filter(|cached| plan.measured() == Some(cached.measured)) {
+        // One new measurement serves all runs that have used the cached one.
+        if cached.is_outdated.is_none() {
+            let fresh = calibrator.measure(&cached.trial);
+            cached.is_outdated = Some(fresh.is_some_and(|fresh| differ(&cached.measured, &fresh)));
+        }
+        if cached.is_outdated == Some(true) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Timeouts are random, so two measurements of one store differ a little.

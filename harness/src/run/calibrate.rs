@@ -37,7 +37,7 @@ use super::child::{RunResult, Runner, is_interrupted};
 use crate::os::pool::cores;
 use crate::os::short_path;
 use crate::plan::consent::Admitted;
-use crate::plan::{Calibration, Measured, Plan, Planner, Trial};
+use crate::plan::{Calibration, Measured, Plan, Planner, Trial, trials};
 use crate::results::evidence::read_plan_and_history;
 use crate::results::symptom::{Symptom, SymptomKind, symptoms};
 use crate::run::event::{self, RunEvent};
@@ -144,14 +144,15 @@ impl<'a> Calibrator<'a> {
         for trial in Trial::ALL.into_iter().filter(|trial| trials.contains(trial)) {
             // A cluster that never serves takes the whole boot limit, which a stepped run skips.
             let can_step = all.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
-            let plan = match planner.trial(trial, if can_step { Mode::Stepped } else { Mode::RealTime }) {
-                Ok(plan) => plan,
-                // The description or the machine rules it out.
-                Err(error) => {
-                    all.calibration.obstacles.insert(trial, Some(error.message));
-                    continue;
-                }
-            };
+            let plan =
+                match trials::plan(planner, trial, if can_step { Mode::Stepped } else { Mode::RealTime }) {
+                    Ok(plan) => plan,
+                    // The description or the machine rules it out.
+                    Err(error) => {
+                        all.calibration.obstacles.insert(trial, Some(error.message));
+                        continue;
+                    }
+                };
             let mut result = self.result(trial, &plan, &mut all.failures)?;
             if let (Some(reason), true) = (&result.obstacle, result.prevents_boot) {
                 let message = format!("{} cannot be stepped: {reason}", plan.system_label());
@@ -160,7 +161,7 @@ impl<'a> Calibrator<'a> {
             {
                 // The measurement has many elections. A store with a bug may never settle after one, which
                 // must not rule out the very tests that would find it.
-                result = self.result(trial, &planner.unmeasured_trial()?, &mut all.failures)?;
+                result = self.result(trial, &trials::unmeasured_plan(planner)?, &mut all.failures)?;
             }
             if trial == Trial::RealTime {
                 all.demand = result.demand;
@@ -240,7 +241,7 @@ impl<'a> Calibrator<'a> {
 
     /// Real time comes first, because most failed boots are mistakes in the description.
     fn boots_only_in_real_time(&self, stepped: &Admitted<Plan>) -> Result<bool> {
-        let plain = stepped.boot_in_real_time();
+        let plain = trials::boot_in_real_time(stepped);
         let mut failures = Vec::new();
         let (result, _) = self.perform(Trial::RealTime, &stepped.admit(plain)?, &mut failures);
         if !failures.is_empty() || result.obstacle.is_some() {
@@ -338,7 +339,7 @@ impl<'a> Calibrator<'a> {
             measured: history.and_then(|history| Measured::from_run(plan, &history)),
         };
         if was_disturbed {
-            // That explains its doubts, and it has used less CPU than it needs.
+            // That explains the doubts of the run, which has also used less CPU than a complete run needs.
             result.obstacle = None;
             result.demand.processors = None;
         }
@@ -359,8 +360,7 @@ impl<'a> Calibrator<'a> {
 ///
 /// Fails if the machine cannot be probed.
 pub(crate) fn measure_for(planner: &Planner, plan: &Plan, results: &Path) -> Result<Option<Measured>> {
-    let mut steps = plan.schedule.0.iter().flat_map(|script| &script.steps);
-    let depends_on_timers = steps.any(|step| match step.unmarked() {
+    let depends_on_timers = plan.schedule.steps().any(|step| match step.unmarked() {
         Instruction::StepCommand(StepCommand::Read(_)) => !plan.system().passes("lease_reads"),
         Instruction::StepCommand(_) => !plan.system().passes("election_ms"),
         _ => false,

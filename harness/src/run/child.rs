@@ -27,8 +27,8 @@ use systems::error::{Error, ErrorOrigin, Result};
 
 use crate::os::pool;
 use crate::os::stop::StopRequest;
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, plan_file};
 use crate::results::argument::Record;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
@@ -207,7 +207,7 @@ impl Runner {
         [children, &ALL].iter().for_each(|group| group.add(pid));
 
         // If the child ends before it has read its plan, its exit status reports the error.
-        let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan.to_json().as_bytes()));
+        let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan_file::to_json(plan).as_bytes()));
         let (ended, stderr) = self.follow(&mut child, plan.seed);
         let waited = reap(pid);
         [children, &ALL].iter().for_each(|group| group.remove(pid));

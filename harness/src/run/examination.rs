@@ -11,7 +11,8 @@ use systems::error::Result;
 use super::calibrate::{Calibrated, Calibrator};
 use super::child::{RunResult, Runner};
 use crate::plan::consent::Admitted;
-use crate::plan::{FaultSource, Plan, Planner, Trial};
+use crate::plan::expectations::recorded;
+use crate::plan::{FaultSource, Plan, Planner, Purpose, Trial};
 use crate::results::argument::Record;
 use crate::results::exact::Exactness;
 use crate::spec::{Mode, RunSpec, scenario};
@@ -26,9 +27,7 @@ pub(crate) fn plan_test_run(base: &Plan, spec: &RunSpec) -> Result<Admitted<Plan
     );
     let programs = Admitted::plan(base.clone(), true)?;
     let faults = FaultSource::Named(scenario::read("trial", &text)?);
-    let mut plan = Planner::with_programs(&programs, spec, faults)?.plan(1)?;
-    plan.expectations.successor = true;
-    programs.admit(plan)
+    programs.admit(Planner::with_programs(&programs, spec, faults)?.plan_for(&Purpose::Failover, 1)?)
 }
 
 /// Performs the runs that follow the test run.
@@ -62,7 +61,7 @@ impl<'a> Examination<'a> {
     /// Runs the plan twice in stepped time, and compares the runs. A difference is not a bug in the system,
     /// so it does not affect the verdict.
     pub(crate) fn step_twice(&mut self, runner: &Runner) -> Result<([RunResult; 2], Exactness)> {
-        let plan = self.plan.admit(Plan::clone(self.plan).in_mode(Mode::Stepped))?;
+        let plan = self.plan.admit(recorded::in_mode(Plan::clone(self.plan), Mode::Stepped))?;
         let first = runner.run(&plan)?;
         let second = runner.run(&plan)?;
         self.verdict = self.verdict.max(first.found.verdict).max(second.found.verdict);

@@ -27,7 +27,7 @@ use systems::error::{Error, Result};
 
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
-use crate::plan::Plan;
+use crate::plan::{Plan, outline};
 use crate::run::ledger::Ledger;
 
 /// This many bytes are allocated beyond the end of the history, so that it can record a full disk.
@@ -72,7 +72,7 @@ impl Recorder {
     pub(crate) fn create(path: &Path, header: &Header, plan: &Plan, stop: StopRequest) -> Result<Self> {
         let failed = |error| Error::io("create the history", path, &error);
         let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
-        file.write_all((header.to_line_with(&plan.published()) + "\n").as_bytes()).map_err(failed)?;
+        file.write_all((header.to_line_with(&outline::published(plan)) + "\n").as_bytes()).map_err(failed)?;
         reserve_space(&file);
         Ok(Self {
             origin_ns: header.origin_ns,

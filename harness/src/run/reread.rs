@@ -14,7 +14,7 @@ use super::observer::{
     Incarnation, IncarnationLine, Interpreter, NewLines, QUOTED_CHARS, READ_PERIOD, ReadTimes, Translated,
 };
 use crate::os::{logs, untrusted};
-use crate::plan::Plan;
+use crate::plan::{Plan, outline, plan_file};
 use crate::results::appendix;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::{RunDir, fresh_directory};
@@ -115,7 +115,7 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
 /// Replaces the log patterns in the description of a plan. Its other fields have influenced the run, and
 /// cannot change afterwards.
 fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
-    plan.require_whole()?;
+    plan_file::require_whole(&plan)?;
     if plan.system == system.name && plan.outline.take().is_some() {
         plan.described = system.recorded().cloned();
     }
@@ -138,8 +138,8 @@ fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     if file.description != system.file.description {
         event::warn("only `library`, [leader] and [elections] are applied; the other changes need a new run");
     }
-    plan.expectations.shown = systems::resolve(&plan.system, Some(file))?.shown.clone();
-    Ok(plan)
+    let shown = systems::resolve(&plan.system, Some(file))?.shown.clone();
+    Ok(crate::plan::recorded::with_shown(plan, shown))
 }
 
 fn incomplete(path: &Path) -> Error {
@@ -185,13 +185,13 @@ fn write(run: &RunDir, plan: &Plan, traces: impl Iterator<Item = String>) -> Res
     let recorded = vec![run.history(), run.steps()];
     run.share([run.diagnostics(plan), run.confidential(plan), recorded].concat(), &place)?;
     let copy = RunDir::open(&place)?;
-    plan.write(&copy.plan())?;
+    plan_file::write(plan, &copy.plan())?;
     for (node, trace) in plan.node_ids().into_iter().zip(traces) {
         crate::os::write(&copy.trace(node), &trace)?;
     }
     // The first line of the history has the old patterns, and its appendix has what they have matched.
     let (evidence, _) = read_evidence(&copy)?;
-    let mut text = evidence.history.header().to_line_with(&plan.published()) + "\n";
+    let mut text = evidence.history.header().to_line_with(&outline::published(plan)) + "\n";
     for event in evidence.history.to_events() {
         text += &(write_line(&event) + "\n");
     }

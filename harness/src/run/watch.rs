@@ -41,9 +41,9 @@ pub(crate) enum Until {
         /// The kinds that a committed rule may accept, as in [`SymptomKey`].
         accepted: Vec<String>,
     },
-    /// One that shows the planted bug of a control.
+    /// A violation that shows the planted bug of a control.
     Planted {
-        /// The kinds that its test looks for, as in [`Symptom::is_of_kind`].
+        /// The kinds that the control's test looks for, as in [`Symptom::is_of_kind`].
         kinds: Vec<String>,
     },
 }

@@ -15,9 +15,10 @@ use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 
 use super::capabilities::{Capabilities, Placement, USUAL_NODES, check_visit};
-use super::{Batch, Coverage, Grid, Queue, RunRequirements, Visit, options, variants};
+use super::{Batch, Coverage, Grid, Queue, RunRequirements, Visit, background, options, variants};
 use crate::plan::{
-    ChosenBy, CoverageGoal, FaultSource, OMITTED, Plan, Planner, RATE_PER_ELECTION, ScheduleContext,
+    ChosenBy, CoverageGoal, FaultSource, OMITTED, Plan, Planner, Purpose, RATE_PER_ELECTION, ScheduleContext,
+    endings, random, scenarios,
 };
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;
@@ -165,7 +166,7 @@ impl Search {
         }
 
         // An example shows how long and how costly the script is. `plan_batch` reports a malformed scenario.
-        let script = self.context(plans[0]).visit(visit, scenario).unwrap_or_default();
+        let script = draw_visit(&mut self.context(plans[0]), visit, scenario).unwrap_or_default();
 
         // Faulty disks separate runs only among the many scripts with default options. Scripts with other
         // options are too few to fill two kinds of runs, and the basics should need few boots.
@@ -227,7 +228,7 @@ impl Search {
         // First fix the options. A random option is kept only if it allows all visits of the batch.
         let chosen = self.draw_options(first, seed, &allows_all)?;
         tracing::debug!(seed, options = ?chosen.to_settings(), "options of the batch");
-        let mut plan = self.planner().with_options(&chosen)?.with_raft_settings();
+        let mut plan = self.planner().with_options(&chosen)?;
         plan.seed = seed;
 
         let without_faults = plan.clone();
@@ -235,8 +236,8 @@ impl Search {
         let mut scripts = Vec::new();
         for (visit, scenario) in visits.iter().zip(&scenarios) {
             let script = match scenario {
-                Some(test) if has_variants => context.variant(test, &batch.disk_uses),
-                _ => context.visit(visit, scenario.as_deref())?,
+                Some(test) if has_variants => variants::draw(&mut context, test, &batch.disk_uses),
+                _ => draw_visit(&mut context, visit, scenario.as_deref())?,
             };
             scripts.push((visit, script));
         }
@@ -250,23 +251,20 @@ impl Search {
         for (visit, mut script) in scripts {
             let mut goal = self.goal_of(visit, &script);
             if visit.combination.fault().is_some() {
-                context.aim_at_files(&mut script, &batch.disk_uses);
+                background::aim_at_files(&mut context, &mut script, &batch.disk_uses);
             }
-            let added = context.complete_visit(visit, &mut script, has_disks);
+            let added = complete_visit(&mut context, visit, &mut script, has_disks);
             goal.injections.iter_mut().for_each(|nth| *nth += added);
             plan.search.push(goal);
             schedule.0.push(script);
         }
-        schedule.0.extend(context.end_of_run(batch.ends_with_crash, has_disks));
+        schedule.0.extend(endings::end_search_run(&mut context, batch.ends_with_crash, has_disks));
         context.left_out.extend(self.left_out());
         for name in &self.omitted {
             context.left_out.add(Omitted::Fault, name, OMITTED);
         }
-        let mut plan = self.planner().complete(plan, schedule, &context.left_out)?;
-        if has_variants {
-            plan.expect_variants();
-        }
-        Ok(plan)
+        let purpose = if has_variants { Purpose::Variants } else { Purpose::Ordinary };
+        self.planner().complete(plan, schedule, &purpose, &context.left_out)
     }
 
     /// Returns what must happen in the script of a visit to cover its combination. Call it before the ending
@@ -406,28 +404,35 @@ fn place_in_run(visit: &Visit, script: &Script) -> (bool, bool, bool) {
     (!visit.combination.is_first(), needs(script, Needs::Versions), removes_members)
 }
 
-impl ScheduleContext<'_> {
-    /// Draws the script of a visit, whose scenario the caller has generated.
-    fn visit(&mut self, visit: &Visit, scenario: Option<&Scenario>) -> Result<Script> {
-        match scenario {
-            Some(scenario) => self.script(scenario, ChosenBy::Seed, visit.seed.unwrap_or(0)),
-            None => self.overlapping(visit.combination.choices().unwrap_or_default()),
-        }
+/// Draws the script of a visit, whose scenario the caller has generated.
+fn draw_visit(
+    context: &mut ScheduleContext<'_>,
+    visit: &Visit,
+    scenario: Option<&Scenario>,
+) -> Result<Script> {
+    match scenario {
+        Some(scenario) => scenarios::draw(context, scenario, ChosenBy::Seed, visit.seed.unwrap_or(0)),
+        None => random::draw_overlapping(context, visit.combination.choices().unwrap_or_default()),
     }
+}
 
-    /// Adds the background and the ending to the script of a visit. Returns the number of faults that now
-    /// precede its own.
-    fn complete_visit(&mut self, visit: &Visit, script: &mut Script, has_disks: bool) -> usize {
-        if visit.combination.is_test() {
-            return 0;
-        }
-        let own = script.injections().count();
-        // The phases that begin a run are about a cluster that nothing has disturbed.
-        if visit.combination.fault().is_some() && !visit.combination.is_first() && !visit.is_basic {
-            self.add_background(script, has_disks);
-        }
-        let added = script.injections().count() - own;
-        self.end_with_bare_majority(script, visit.is_patient, has_disks);
-        added
+/// Adds the background and the ending to the script of a visit. Returns the number of faults that now
+/// precede its own.
+fn complete_visit(
+    context: &mut ScheduleContext<'_>,
+    visit: &Visit,
+    script: &mut Script,
+    has_disks: bool,
+) -> usize {
+    if visit.combination.is_test() {
+        return 0;
     }
+    let own = script.injections().count();
+    // The phases that begin a run are about a cluster that nothing has disturbed.
+    if visit.combination.fault().is_some() && !visit.combination.is_first() && !visit.is_basic {
+        background::add(context, script, has_disks);
+    }
+    let added = script.injections().count() - own;
+    endings::end_visit(context, script, visit.is_patient, has_disks);
+    added
 }

@@ -15,7 +15,7 @@ use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 
 use super::{Combination, Visit, combinations, options, variants};
-use crate::plan::{ChosenBy, Plan, Planner, ScheduleContext, Trial};
+use crate::plan::{ChosenBy, Plan, Planner, ScheduleContext, Trial, possible, random, trials};
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;
 use crate::spec::{Mode, RunSpec};
@@ -213,7 +213,7 @@ impl Capabilities {
     /// Fails if the harness may not choose so small a cluster.
     fn check_size(&self, nodes: Option<u16>) -> Result<()> {
         let (None, Some(nodes @ ..3)) = (self.planner.given.cluster.nodes, nodes) else { return Ok(()) };
-        self.planner.check_small_cluster()?;
+        trials::check_small_cluster(&self.planner)?;
         self.planner
             .base
             .calibration
@@ -285,11 +285,11 @@ pub(super) fn check_visit(
     scenario: Option<&Scenario>,
 ) -> Result<()> {
     let Some(scenario) = scenario else {
-        return context.tolerated(visit.combination.choices().unwrap_or_default()).map(drop);
+        return random::tolerated(context, visit.combination.choices().unwrap_or_default()).map(drop);
     };
 
     if visit.combination.is_test() {
-        return context.check_variants(scenario);
+        return variants::check(context, scenario);
     }
 
     let nodes = context.plan.nodes;
@@ -298,11 +298,11 @@ pub(super) fn check_visit(
         return Err(Error::usage("it is written for another number of nodes"));
     }
 
-    context.check_scenario(scenario, ChosenBy::Seed)?;
+    possible::check_scenario(context, scenario, ChosenBy::Seed)?;
     // A scenario with assertions runs as if the user had named it, so its targets must be possible as
     // written.
     if scenario.has_assertions() {
-        context.check_scenario(scenario, ChosenBy::Name)?;
+        possible::check_scenario(context, scenario, ChosenBy::Name)?;
     }
 
     let is_burst = |line: &Line| matches!(line, Line::StepCommand(StepCommand::Write(..), _));

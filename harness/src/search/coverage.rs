@@ -37,17 +37,15 @@ use crate::spec::scenario::present_name;
 const FAILURES_MIN: u64 = 2;
 const DISK_USES_MAX: usize = 200;
 
-impl CoverageGoal {
-    /// Whether the receipts of its script show that the required injections have taken effect.
-    fn is_installed(&self, receipts: &[Injected<'_>]) -> bool {
-        let mut installed = BTreeSet::new();
-        for &Injected { nth, receipt, .. } in receipts {
-            if receipt.outcome == Outcome::Installed && !receipt.is_idle() {
-                installed.insert(nth);
-            }
+/// Whether the receipts of a goal's script show that the required injections have taken effect.
+fn is_installed(goal: &CoverageGoal, receipts: &[Injected<'_>]) -> bool {
+    let mut installed = BTreeSet::new();
+    for &Injected { nth, receipt, .. } in receipts {
+        if receipt.outcome == Outcome::Installed && !receipt.is_idle() {
+            installed.insert(nth);
         }
-        !installed.is_empty() && self.injections.iter().all(|nth| installed.contains(nth))
     }
+    !installed.is_empty() && goal.injections.iter().all(|nth| installed.contains(nth))
 }
 
 /// What some runs of a search have covered. `add` is commutative, so runs and shards can be merged in any
@@ -96,7 +94,7 @@ struct Requests {
 struct ScriptRecord<'a> {
     /// The start of its first fault, and the time of its last record. `None` if the script has not begun.
     period: Option<(Time, Time)>,
-    /// Its injections, in the order of their records.
+    /// The script's injections, in the order of their records.
     receipts: Vec<Injected<'a>>,
     /// Whether a required step has failed, or messages have passed a hold.
     has_left_script: bool,
@@ -136,7 +134,7 @@ impl Coverage {
         let mut previous_end = history.stage_start(RunStage::Drive).unwrap_or(0);
         for (position, script) in schedule.0.iter().enumerate().take(goals.len()) {
             let Some((first_fault, end)) = records[position].period else { break };
-            let has_prelude = !matches!(script.steps.first(), Some(Instruction::Inject(_)));
+            let has_prelude = !matches!(script.get(0), Some(Instruction::Inject(_)));
             let next =
                 records.get(position + 1).and_then(|next| next.period).map(|(first_fault, _)| first_fault);
             windows.push((if has_prelude { previous_end } else { first_fault }, next.unwrap_or(final_reads)));
@@ -155,7 +153,7 @@ impl Coverage {
         // window.
         for (position, (goal, (from, until))) in goals.iter().zip(&windows).enumerate() {
             let receipts = &records[position].receipts;
-            let is_installed = goal.is_installed(receipts);
+            let is_installed = is_installed(goal, receipts);
             let has_risen = |counter: &String| {
                 evidence::timeline::Counter::find(counter).is_some_and(|counter| {
                     counts[until].get(counter.name, None) > counts[from].get(counter.name, None)
@@ -242,7 +240,7 @@ impl Coverage {
                 && receipts[..order].iter().all(|earlier| earlier.nth < nth);
             // A later fault may be in force before it has a receipt. That is excluded only if the script
             // waits for this action before it injects anything else.
-            let mut later = script.steps.iter().filter(|step| !matches!(step, Instruction::Wait(_)));
+            let mut later = script.steps().filter(|step| !matches!(step, Instruction::Wait(_)));
             let is_awaited = later
                 .any(|step| matches!(step, Instruction::Inject(own) if std::ptr::eq(own, injections[nth])))
                 && later.next().is_some_and(|step| matches!(step.unmarked(), Instruction::Until(..)));

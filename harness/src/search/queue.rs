@@ -127,7 +127,7 @@ struct Entry {
     is_provable: bool,
     /// The number of its visits in earlier nightly series.
     earlier: u64,
-    /// Whether those have visited its row, in any shard.
+    /// Whether earlier nights have visited the row of the combination, in any shard.
     has_known_row: bool,
     /// The round in which its first visit is due.
     start: f64,
@@ -239,12 +239,18 @@ impl Queue {
         if waiting.iter().any(|(.., visit)| visit.is_basic) {
             return Vec::new();
         }
-        let rows = waiting.chunk_by(|one, other| one.1.combination.row == other.1.combination.row);
-        let unvisited =
-            rows.filter(|row| row.iter().all(|(_, entry, visit)| self.awaits_first_visit(entry, visit)));
-        let firsts = unvisited.filter_map(|row| row.iter().min_by(|one, other| one.0.total_cmp(&other.0)));
-        // They are due before the first round, and in its order.
-        firsts.map(|(due, entry, visit)| (-1.0 / (1.0 + due.max(0.0)), *entry, visit.clone())).collect()
+
+        let mut firsts = Vec::new();
+        for row in waiting.chunk_by(|(_, one, _), (_, other, _)| one.combination.row == other.combination.row)
+        {
+            let is_unvisited = row.iter().all(|(_, entry, visit)| self.awaits_first_visit(entry, visit));
+            let most_urgent = row.iter().min_by(|(one, ..), (other, ..)| one.total_cmp(other));
+            if is_unvisited && let Some((due, entry, visit)) = most_urgent {
+                // A negative time puts these visits before the first round. This one also keeps their order.
+                firsts.push((-1.0 / (1.0 + due.max(0.0)), *entry, visit.clone()));
+            }
+        }
+        firsts
     }
 
     /// Whether neither an earlier night nor this one has visited an entry, and no other visit has shown that

@@ -321,7 +321,7 @@ impl Combination {
         }
     }
 
-    /// Whether its scripts are variants of a test, which have runs of their own.
+    /// Whether the scripts of the combination are variants of a test. Variants have runs of their own.
     pub(super) fn is_test(&self) -> bool {
         matches!(self.source, Source::Test { .. })
     }

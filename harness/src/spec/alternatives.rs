@@ -43,7 +43,8 @@ pub(super) struct Value {
     parts: BTreeMap<String, String>,
     /// The values of other lists with which it makes no sense.
     not_with: Vec<String>,
-    /// Whether its combinations only add to the sample of the others, whose names may be in use.
+    /// True if the combinations with this value only add to the sample of the others, whose names may be in
+    /// use.
     extends_sample: bool,
     pub nodes: Option<Vec<u16>>,
     pub runs: Option<u64>,
@@ -131,9 +132,11 @@ fn draw_sample(all: &mut [Combination<'_>]) {
 /// Chooses further combinations, until the chosen ones have each pair of values that any of them has. Each
 /// comes with its name, and with whether it is chosen.
 ///
-/// It always takes one with the most new pairs, and among those, one with the rarest values, so that all
-/// values get about the same share. A value also pairs with itself, which covers a test with a single list.
+/// Each choice is a combination with the most new pairs, and among those, one with the rarest values, so that
+/// all values get about the same share. A value also pairs with itself, which covers a test with a single
+/// list.
 pub(crate) fn cover_pairs(mut combinations: Vec<(&str, &mut bool)>) {
+    // Numbers are faster to count than pairs of names.
     let mut numbers = BTreeMap::new();
     let mut pairs = Vec::new();
     for (name, _) in &combinations {
@@ -147,19 +150,25 @@ pub(crate) fn cover_pairs(mut combinations: Vec<(&str, &mut bool)>) {
         pairs.push(own);
     }
 
+    // How often the chosen combinations have each pair.
     let mut times = vec![0_usize; numbers.len()];
-    for (own, _) in pairs.iter().zip(&combinations).filter(|(_, (_, is_chosen))| **is_chosen) {
-        own.iter().for_each(|&pair| times[pair] += 1);
+    for (own, (_, is_chosen)) in pairs.iter().zip(&combinations) {
+        for &pair in own {
+            times[pair] += usize::from(**is_chosen);
+        }
     }
-    loop {
-        let merit = |position: usize| {
-            let own = pairs[position].iter().map(|&pair| times[pair]);
-            (own.clone().filter(|&earlier| earlier == 0).count(), Reverse(own.sum::<usize>()))
+
+    while times.contains(&0) {
+        let merit = |position: &usize| {
+            let own = pairs[*position].iter().map(|&pair| times[pair]);
+            let new_pairs = own.clone().filter(|&earlier| earlier == 0).count();
+            (new_pairs, Reverse(own.sum::<usize>()), Reverse(*position))
         };
-        let best = (0..pairs.len()).rev().max_by_key(|&position| merit(position));
-        let Some(best) = best.filter(|&best| merit(best).0 > 0) else { break };
+        let best = (0..pairs.len()).max_by_key(merit).expect("some combination has the missing pair");
         *combinations[best].1 = true;
-        pairs[best].iter().for_each(|&pair| times[pair] += 1);
+        for &pair in &pairs[best] {
+            times[pair] += 1;
+        }
     }
 }
 

@@ -37,12 +37,12 @@ pub enum Promise {
 }
 
 impl Promise {
-    /// Its short name.
+    /// The short name of the promise.
     pub(crate) fn name(self) -> &'static str {
         self.into()
     }
 
-    /// What a report calls it.
+    /// What a report calls the promise.
     pub fn statement(self) -> &'static str {
         match self {
             Self::OneLeader => "one leader per term",
@@ -62,8 +62,8 @@ impl Promise {
         }
     }
 
-    /// Whether it is about PreVote. Whoever runs its tests outside of a night wants to validate that feature,
-    /// so a store without it does not pass.
+    /// Whether the promise is about PreVote. A user who runs such tests outside of a night wants to validate
+    /// PreVote, so a store without PreVote does not pass.
     pub(crate) fn is_of_pre_vote(self) -> bool {
         matches!(self, Self::NoDisruption | Self::NoStandstill)
     }

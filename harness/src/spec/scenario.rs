@@ -126,7 +126,7 @@ pub struct Scenario {
     /// commands with the same text choose alike, so that a script can rehearse exactly what it does later.
     #[serde(skip)]
     pub(crate) chooses_like: Vec<usize>,
-    /// For each line, what its file says.
+    /// For each line, the text and the place that it has in the file.
     #[serde(skip)]
     pub(crate) origins: Vec<Origin>,
     /// What a run of it must show.
@@ -274,7 +274,7 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Returns it with only one line, so that this can be checked with its roles.
+    /// Returns the scenario with only one line, so that the line can be checked with the roles.
     pub(crate) fn with_only(&self, line: Line) -> Self {
         Self { roles: self.roles.clone(), lines: vec![vec![line]], ..Self::empty(&self.name, "") }
     }
@@ -290,7 +290,7 @@ impl Scenario {
         self.lines.iter().any(|alternatives| alternatives.iter().all(has_need))
     }
 
-    /// Returns it with a kill in place of each power loss, and without its other disk faults.
+    /// Returns the scenario with a kill in place of each power loss, and without its other disk faults.
     pub(crate) fn without_disk_faults(&self) -> Self {
         // A series must not mix its results with those of the original.
         let mut scenario = Self { digest: format!("{} without disk faults", self.digest), ..self.clone() };
@@ -322,7 +322,7 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// One whose steps are not parsed yet.
+    /// A scenario whose steps are not parsed yet.
     fn empty(name: &str, steps: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -438,8 +438,8 @@ impl Scenario {
             return Ok(());
         }
 
-        let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));
-        let script = Script { roles: roles.collect(), ..Script::default() };
+        let mut script = Script::default();
+        script.roles.extend(self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone())));
         for line in &lines {
             if let Some(reason) = self.misplacement(line, &lines) {
                 return Err(error(0, &reason));

@@ -67,7 +67,7 @@ pub struct Rule {
     /// The rule as a statement.
     #[serde(rename = "rule")]
     pub statement: String,
-    /// The promise to which it belongs. A test without one is a promise of its own.
+    /// The promise to which the rule belongs. A test without one is a promise of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub promise: Option<Promise>,
     /// What is left of the rule if a kill takes the place of each power loss, as it does on a machine without
@@ -118,7 +118,8 @@ impl Control {
         line
     }
 
-    /// Fails unless the steps have its line, so that an edit of a test cannot leave its control behind.
+    /// Fails unless the steps have the line that the control names, so that an edit of a test cannot leave
+    /// its control behind.
     fn check(&self, steps: Option<&Scenario>) -> Result<(), &'static str> {
         let steps = steps.ok_or("a test that names a `scenario` cannot have a `control`")?;
         let is_named = |origin: &Origin| origin.text == self.line() && !origin.continues;
@@ -141,7 +142,7 @@ pub struct TestFile {
     pub name: String,
     /// The names of its values, if its file has alternatives.
     pub combination: Option<String>,
-    /// Whether a suite runs it on any store, without being asked for its combination.
+    /// True if a suite runs this combination on any store, even if the command line does not name it.
     pub(crate) is_in_sample: bool,
     /// Its rule, and those of `[[also]]`, which the same runs decide.
     pub rules: Vec<Rule>,
@@ -160,7 +161,7 @@ pub struct TestFile {
 pub enum Wanted<'a> {
     /// Every one.
     All,
-    /// Those of the sample for a store with all features.
+    /// The combinations in the sample for a store with all features.
     Sample,
     /// Every one if these names of a command line may select the file, and otherwise its sample. Parsing
     /// hundreds of combinations takes time.
@@ -170,7 +171,7 @@ pub enum Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Whether it includes a combination of the file with this name.
+    /// Whether the combination with these `values` of a file is wanted.
     pub(crate) fn includes(self, file: &str, values: &str, is_in_sample: bool) -> bool {
         let may_select = |name: &String| {
             name.contains(['/', '*'])

@@ -145,6 +145,36 @@ fn no_code_compares_a_checker_with_a_literal() {
     }
 }
 
+/// A later edit would have to know all that the planner has derived from the old value.
+#[apply(case)]
+fn no_code_edits_the_expectations_of_a_plan() {
+    let edits = Regex::new(r"&mut \w*plan\.expectations|plan\.expectations[.\w]*( [|&+-]?= |\.(clear|push|retain|extend|insert|drain)\()").expect("a pattern");
+    assert!(
+        edits.is_match("plan.expectations.successor = true")
+            && edits.is_match("plan.expectations.faults.clear()")
+    );
+    for (path, code) in code(&source("harness")) {
+        assert!(!edits.is_match(&code), "{}: give the run a `Purpose` instead", path.display());
+    }
+}
+
+/// One file then shows all that a type can do. A file with a job of its own has functions or a type for it.
+#[apply(case)]
+fn the_methods_of_plans_and_scripts_stand_beside_their_types() {
+    let block = Regex::new(r"(?m)^impl(?:<.*?>)? (\w+)(?:<.*>)? \{").expect("a pattern");
+    for folder in
+        [source("harness").join("plan"), source("harness").join("search"), source("nemesis").join("script")]
+    {
+        for (path, code) in code(&folder) {
+            for found in block.captures_iter(&code) {
+                let is_here =
+                    ["struct", "enum"].iter().any(|kind| code.contains(&format!("{kind} {}", &found[1])));
+                assert!(is_here, "{}: {} is defined elsewhere", path.display(), &found[1]);
+            }
+        }
+    }
+}
+
 /// rustfmt keeps code within `max_width`, but leaves comments alone.
 #[apply(case)]
 fn comments_fit_the_width_of_the_code() {

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use harness::plan::Plan;
 use nemesis::faults::Needs;
 use serde_json::{Value as Json, json};
 use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, repository, run_command};
+use harness::plan::plan_file;
 
 /// The corpora, by the format of their journals.
 const JOURNAL_5: &str = "76f5c101";
@@ -21,7 +21,8 @@ const JOURNAL_6: &str = "45f5f576";
 const JOURNAL_7: &str = "97dedfba";
 const JOURNAL_8: &str = "b39ccc11";
 const CORPORA: [&str; 4] = [JOURNAL_5, JOURNAL_6, JOURNAL_7, JOURNAL_8];
-/// It has journal 8 too, and only what that corpus lacks. `parts/promises.sh` describes its checkouts.
+/// This corpus has journal 8 too, and only what the other one lacks. `parts/promises.sh` describes its
+/// checkouts.
 const PROMISES: &str = "30f730ef";
 const SHARDS: &str = "results/nightly/2027-01-02-1of2 results/nightly/2027-01-02-2of2";
 /// A night in which nothing fails.
@@ -89,7 +90,7 @@ fn contents(directory: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
 fn runs_and_histories_keep_their_verdicts_and_names(revision: &str) {
     let checkout = unpack(revision);
     for file in checkout.find(".", "plan.json") {
-        let plan = Plan::read(&checkout.path(&file)).expect("it can still run");
+        let plan = plan_file::read(&checkout.path(&file)).expect("it can still run");
         require_fields(&checkout.read_json(&file), &json!(plan), true, &file);
     }
 
@@ -236,7 +237,7 @@ fn a_folder_of_tests_still_runs_and_its_failures_keep_their_names() {
 fn promises_controls_and_their_failures_are_reported_again(project: &str) {
     let checkout = unpack(PROMISES);
     for file in checkout.find(project, "plan.json") {
-        let plan = Plan::read(&checkout.path(&file)).expect("it can still run");
+        let plan = plan_file::read(&checkout.path(&file)).expect("it can still run");
         require_fields(&checkout.read_json(&file), &json!(plan), true, &file);
     }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use harness::plan::Plan;
+use harness::plan::{Plan, plan_file};
 use harness::results::locate::make_latest;
 use self_test::Simulator;
 use serde_json::Value as Json;
@@ -310,7 +310,7 @@ impl Checkout {
     pub(crate) fn plans(&self, directory: &str) -> Vec<Plan> {
         let mut files = self.find(directory, "plan.json");
         files.retain(|file| !file.contains("/examples/"));
-        files.iter().map(|file| Plan::read(&self.path(file)).expect(file)).collect()
+        files.iter().map(|file| plan_file::read(&self.path(file)).expect(file)).collect()
     }
 
     /// The finished runs in the journals of all series.

@@ -1,5 +1,5 @@
-//! Puts into words what a step command has done, for the story of a run. The lines after it there tell what
-//! came of it.
+//! Puts into words what a step command has done, for the story of a run. The next lines of the story tell the
+//! consequences.
 
 use std::collections::BTreeSet;
 

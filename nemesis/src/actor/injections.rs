@@ -31,7 +31,7 @@ use super::record::{FaultRecord, Record, Records, delayed_by, skipped};
 use super::time_source::TimeSource;
 use crate::Rng;
 use crate::faults::{APPLIED_WITHIN, Fault, FaultError, InjectionParams, Needs, PAUSE, Params};
-use crate::script::{Injection, Script};
+use crate::script::{FaultId, Injection, Script};
 use crate::targets::roles::{Assigned, Resolver};
 use crate::targets::{Roles, Target, TargetError};
 
@@ -46,6 +46,8 @@ pub(super) struct Injections<'a, I: Injector> {
     pub begun: usize,
     /// The position in the schedule of the current script's first injection.
     first: usize,
+    /// The position in the schedule of each fault of the current script.
+    positions: BTreeMap<FaultId, usize>,
     /// Counts the `until` instructions and the targets of step commands since the last injection. It is part
     /// of the seed for their targets, so that two lines with a target such as `follower` choose
     /// independently.
@@ -147,6 +149,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             records: Records { time_source, write, changed_at: time_source.now() },
             begun: 0,
             first: 0,
+            positions: BTreeMap::new(),
             draws: 0,
             new_effects: Vec::new(),
             time_source,
@@ -160,26 +163,27 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
-    /// Each script has its own roles. Its `heal` instructions number its faults from 1, whereas
-    /// `OpenFault::number` is the position in the whole schedule, from 0.
+    /// Each script has its own roles, and its own identities for faults. `OpenFault::number` is the position
+    /// in the whole schedule, from 0.
     pub(super) fn begin_script(&mut self, script: &Script) {
         self.roles.clone_from(&script.roles);
         self.assigned.clear();
         self.first = self.begun;
+        self.positions = script.faults().map(|(fault, _)| fault).zip(self.first..).collect();
         let first_injection = script.injections().next().map(|_| self.first);
         let start = ScriptStart { name: script.name.clone(), first_injection };
         self.records.note(ScriptEvent::Script(start), self.time_source.now());
     }
 
-    /// The stages of all open faults, or `only` of that with this number in the current script.
-    fn stages(&self, only: Option<usize>) -> impl Iterator<Item = &Stage<I>> {
-        let position = only.map(|number| self.first + number - 1);
+    /// The stages of all open faults, or `only` of this fault of the current script.
+    fn stages(&self, only: Option<FaultId>) -> impl Iterator<Item = &Stage<I>> {
+        let position = only.map(|fault| self.positions[&fault]);
         let open = self.open.values().filter(move |(open, _)| position.is_none_or(|own| open.number == own));
         open.map(|(_, stage)| stage)
     }
 
     /// Whether an injection has no record yet, because it waits or will be retried.
-    pub(super) fn is_injecting(&self, only: Option<usize>) -> bool {
+    pub(super) fn is_injecting(&self, only: Option<FaultId>) -> bool {
         self.stages(only).any(|stage| matches!(stage, Stage::Injecting(_) | Stage::Retrying(_)))
     }
 
@@ -193,7 +197,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.values().filter_map(|(open, _)| open.leader)
     }
 
-    pub(super) fn is_healing(&self, only: Option<usize>) -> bool {
+    pub(super) fn is_healing(&self, only: Option<FaultId>) -> bool {
         self.stages(only).any(|stage| matches!(stage, Stage::Healing(_)))
     }
 
@@ -501,10 +505,12 @@ impl<'a, I: Injector> Injections<'a, I> {
         Ok(())
     }
 
-    /// Begins to heal the faults with these numbers in the current script; without numbers, all.
-    pub(super) fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), NemesisError> {
+    /// Begins to heal these faults of the current script, or all if there are none, in the order of their
+    /// injections.
+    pub(super) fn heal(&mut self, faults: &BTreeSet<FaultId>) -> Result<(), NemesisError> {
+        let named: BTreeSet<_> = faults.iter().map(|fault| self.positions[fault]).collect();
         for number in self.first..self.begun {
-            if numbers.is_empty() || numbers.contains(&(number - self.first + 1)) {
+            if named.is_empty() || named.contains(&number) {
                 self.heal_one(number)?;
             }
         }

@@ -93,7 +93,7 @@ pub trait Changes: Default {
     fn effect(&self) -> FaultEffect;
     /// The time at which the fault began to act; `None` if this was the start of the injection.
     fn began(&self) -> Option<Duration>;
-    /// Whether its change of members is open, and a node reports a joint configuration.
+    /// Whether the fault's change of members is open, and a node reports a joint configuration.
     fn is_joint(&self) -> bool {
         false
     }

@@ -11,7 +11,7 @@ use rand::RngExt;
 
 use super::stragglers::Stragglers;
 use super::{Awaited, Injector, Nemesis, ScheduleAbort};
-use crate::script::{Injection, Instruction, Script};
+use crate::script::{FaultId, Injection, Instruction, Script};
 use crate::targets::{Target, TargetError};
 
 /// A fault follows the write that it should interrupt by up to this time, about what a commit takes in a
@@ -24,15 +24,15 @@ const LEADER_TIMEOUTS: u64 = 4;
 /// The line that is being executed.
 pub(super) struct OpenLine<'a> {
     pub(super) script: &'a Script,
-    /// The position of its current instruction in the script.
+    /// The position of the current instruction in the script.
     pub(super) position: usize,
-    /// Its record so far.
+    /// The record of the line so far.
     pub(super) step: Step,
 }
 
 /// The counters from which `until` counts events.
 struct Baselines {
-    /// Those at the last injection, heal or `until`. So an event that occurs during a `wait` or a step
+    /// The counters at the last injection, heal or `until`. So an event that occurs during a `wait` or a step
     /// command counts for the following `until`.
     last: CounterValues,
     /// For `until successor`: those before the first of several consecutive injections. On a slow machine,
@@ -75,7 +75,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         baselines: &mut Baselines,
     ) -> Result<(), ScheduleAbort> {
         let &mut OpenLine { script, position, .. } = line;
-        let instruction = &script.steps[position];
+        let instruction = &script[position];
         if line.step.failure().is_none() {
             line.step.is_optional = matches!(instruction, Instruction::Optional(_));
             line.step.kind = kind(script, position);
@@ -95,8 +95,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 }
                 self.note_leader_loss();
             }
-            Instruction::Heal(numbers) => {
-                self.heal(numbers)?;
+            Instruction::Heal(faults) => {
+                self.heal(faults)?;
                 baselines.last = self.faults.injector.counts();
             }
             Instruction::Wait(time_ms) if is_fault_among_clients(script, position + 1) => {
@@ -116,7 +116,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Notes that a line has failed, with what may have led to that. Its first failure counts.
+    /// Notes that a line has failed, with what may have led to that. Only the first failure of a line counts.
     pub(super) fn fail(&self, line: &mut OpenLine<'_>, failure: StepFailure) {
         if line.step.failure().is_some() {
             return;
@@ -171,12 +171,12 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         if has_ended { Ok(()) } else { Err(ScheduleAbort::MaySpin) }
     }
 
-    /// Begins to heal these faults of the current script, or all if `numbers` is empty. A pending failover
+    /// Begins to heal these faults of the current script, or all if there are none. A pending failover
     /// comes first.
-    fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), ScheduleAbort> {
+    fn heal(&mut self, faults: &BTreeSet<FaultId>) -> Result<(), ScheduleAbort> {
         self.await_failover(false)?;
         self.let_old_leader_answer()?;
-        self.faults.heal(numbers)?;
+        self.faults.heal(faults)?;
         self.note_leader_loss();
         Ok(())
     }
@@ -186,12 +186,12 @@ impl<'a, I: Injector> Nemesis<'a, I> {
 /// own requests. Later lines must not affect earlier ones, or shrinking would change the part of a run that
 /// it keeps.
 fn is_fault_among_clients(script: &Script, position: usize) -> bool {
-    matches!(script.steps.get(position), Some(Instruction::Inject(_)))
+    matches!(script.get(position), Some(Instruction::Inject(_)))
         && script.first_hold().is_none_or(|hold| position < hold)
 }
 
 fn kind(script: &Script, position: usize) -> StepKind {
-    match script.steps[position].unmarked() {
+    match script[position].unmarked() {
         Instruction::Inject(_) => StepKind::Fault,
         Instruction::Heal(_) => StepKind::Heal,
         Instruction::Wait(_) => StepKind::Wait,

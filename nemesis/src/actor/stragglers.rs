@@ -17,7 +17,7 @@ pub(super) struct Stragglers(BTreeMap<NodeId, LeftBehind>);
 struct LeftBehind {
     /// The position of the command in its script.
     position: usize,
-    /// Its line, in words.
+    /// The line of the command, in words.
     step: String,
     leader: NodeId,
 }

@@ -10,7 +10,7 @@ use super::injections::Injections;
 use super::lines::OpenLine;
 use super::{Awaited, Injector, Nemesis, ScheduleAbort};
 use crate::cluster::{ReadBack, StepControl};
-use crate::script::Condition;
+use crate::script::{Condition, FaultId};
 use crate::targets::Target;
 
 impl<'a, I: Injector> Nemesis<'a, I> {
@@ -52,7 +52,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         before: &CounterValues,
         line: &mut OpenLine<'_>,
     ) -> Result<bool, ScheduleAbort> {
-        let only = line.script.restart_awaited_at(line.position);
+        let only = line.script.awaited_fault(line.position);
         let effect = &mut line.step.effect;
         match condition {
             Condition::Injected => {
@@ -81,14 +81,14 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         }
     }
 
-    fn await_injections(&mut self, limit_ms: u64, only: Option<usize>) -> Result<bool, ScheduleAbort> {
+    fn await_injections(&mut self, limit_ms: u64, only: Option<FaultId>) -> Result<bool, ScheduleAbort> {
         self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_injecting(only)))
     }
 
     /// In a stepped run, also waits for the startup commands of restarted nodes. They run in the time of the
     /// harness, which stands still during step commands. But one of them may need messages that are held, so
     /// this wait is short, and cannot fail.
-    fn await_heals(&mut self, limit_ms: u64, only: Option<usize>) -> Result<bool, ScheduleAbort> {
+    fn await_heals(&mut self, limit_ms: u64, only: Option<FaultId>) -> Result<bool, ScheduleAbort> {
         let has_healed = self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_healing(only)))?;
         self.wait_for(self.execution.timers.shortest_ms, &|faults| {
             Awaited::Poll.only_if(faults.injector.steps().is_some_and(StepControl::is_any_node_starting))

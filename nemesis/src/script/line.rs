@@ -9,7 +9,7 @@ use evidence::Bound;
 use evidence::timeline::Counter;
 use rand::RngExt;
 
-use crate::faults::{Fault, Params};
+use crate::faults::{Fault, Needs, Params};
 use crate::targets::Target;
 use crate::{Rng, Timers};
 
@@ -18,8 +18,8 @@ use crate::{Rng, Timers};
 pub enum Instruction {
     /// Starts a fault. The script continues while the injection waits for evidence that it took effect.
     Inject(Injection),
-    /// Heals the faults with these numbers, counted from 1; without numbers, all.
-    Heal(BTreeSet<usize>),
+    /// Heals these faults, or all if there are none.
+    Heal(BTreeSet<FaultId>),
     /// Waits for this time.
     Wait(u64),
     /// Waits until the condition holds, at most for this time.
@@ -41,11 +41,46 @@ impl Instruction {
         }
     }
 
+    /// Like [`optional`](Self::optional), in place.
+    pub fn make_optional(&mut self) {
+        *self = self.clone().optional();
+    }
+
+    /// False for a wait or a step command that a run must complete.
+    pub fn may_fail(&self) -> bool {
+        !matches!(self, Self::Until(..) | Self::StepCommand(_))
+    }
+
     /// The instruction without its prefix `optional`.
     pub fn unmarked(&self) -> &Self {
         if let Self::Optional(instruction) = self { instruction } else { self }
     }
+
+    /// The fault that the instruction starts.
+    pub fn injection(&self) -> Option<&Injection> {
+        if let Self::Inject(injection) = self { Some(injection) } else { None }
+    }
+
+    /// True if the instruction injects a fault that needs this capability.
+    pub fn needs(&self, needs: Needs) -> bool {
+        self.injection().is_some_and(|injection| injection.fault.needs == needs)
+    }
+
+    /// True for an `until` with this condition, optional or not.
+    pub fn awaits(&self, condition: &Condition) -> bool {
+        matches!(self.unmarked(), Self::Until(own, _) if own == condition)
+    }
+
+    /// The step command, optional or not.
+    pub fn command(&self) -> Option<&StepCommand> {
+        if let Self::StepCommand(command) = self.unmarked() { Some(command) } else { None }
+    }
 }
+
+/// Identifies a fault within its [script](super::Script), wherever edits move it. In a script that was read
+/// from text, the identities are the numbers that its heals have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FaultId(pub(super) usize);
 
 /// What a script does with the messages and clocks of a stepped run.
 #[derive(Clone, Debug, PartialEq)]
@@ -360,7 +395,7 @@ impl Line {
                 }
                 Instruction::Inject(injection)
             }
-            Self::Heal(numbers) => Instruction::Heal(numbers.clone()),
+            Self::Heal(numbers) => Instruction::Heal(numbers.iter().copied().map(FaultId).collect()),
             Self::Wait(time) => Instruction::Wait(draw(time)),
             Self::Await(condition, limit) => {
                 Instruction::Until(condition.clone(), limit.draw_limit(timers, rng))
@@ -402,9 +437,9 @@ impl fmt::Display for Instruction {
             Self::Inject(Injection { fault, params, target }) => {
                 write!(f, "{}:{params} {target}", fault.name)
             }
-            Self::Heal(numbers) => {
+            Self::Heal(faults) => {
                 f.write_str("heal")?;
-                numbers.iter().try_for_each(|number| write!(f, " {number}"))
+                faults.iter().try_for_each(|FaultId(number)| write!(f, " {number}"))
             }
             Self::StepCommand(command) => command.fmt(f),
             Self::Optional(instruction) => write!(f, "optional {instruction}"),

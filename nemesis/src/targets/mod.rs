@@ -171,7 +171,8 @@ impl Target {
         }
     }
 
-    /// Returns it with other nodes in place of each numbered one; `None` if no node or no link is left.
+    /// Returns the target with other nodes in place of each numbered one; `None` if no node or no link is
+    /// left.
     pub fn with_nodes(&self, replace: &dyn Fn(NodeId) -> Vec<NodeId>) -> Option<Self> {
         match self {
             Self::Nodes(nodes) => {

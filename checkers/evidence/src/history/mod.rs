@@ -663,9 +663,9 @@ pub enum Event {
     Script {
         /// When that ended.
         time: Time,
-        /// When it began.
+        /// When the event began.
         began: Time,
-        /// What it has done.
+        /// What the nemesis has done.
         event: script::ScriptEvent,
     },
     /// A node exited on its own.

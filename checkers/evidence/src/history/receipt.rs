@@ -130,7 +130,7 @@ pub enum Source {
     DiskLoss,
     /// A power loss has kept some of the unsynced data of a file, but not all.
     TornFile,
-    /// A faulty disk on which its node has never stored anything. Without a node: no disk has changed except
+    /// A faulty disk on which the node has never stored anything. Without a node: no disk has changed except
     /// during a boot.
     UnusedDisk,
     /// A heal has found that the fault met no operation on the files that its `path` selects.

@@ -29,11 +29,11 @@ pub enum ScriptEvent {
 /// A [`ScriptEvent`] with its place in a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptEntry {
-    /// Its position among all events.
+    /// The position of the event among all events of the history.
     pub index: EventIndex,
-    /// When it began.
+    /// When the event began.
     pub began: Time,
-    /// When it ended.
+    /// When the event ended.
     pub time: Time,
     /// What has happened.
     pub event: ScriptEvent,
@@ -42,9 +42,9 @@ pub struct ScriptEntry {
 /// The beginning of a script. Scripts begin in the order of their schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptStart {
-    /// The scenario or the fault from which it was drawn.
+    /// The scenario or the fault from which the script was drawn.
     pub name: String,
-    /// The number of its first injection; `None` if it has no fault.
+    /// The number of the script's first injection; `None` if the script has no fault.
     pub first_injection: Option<usize>,
 }
 
@@ -53,20 +53,20 @@ pub struct ScriptStart {
 pub struct Step {
     /// The line as its author has written it.
     pub text: String,
-    /// Its number in the file of its scenario, if it has one.
+    /// The number of the line in the scenario's file, if there is a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub line: Option<usize>,
-    /// What it is. Of a shorthand, the part counts that has failed, or else the last.
+    /// The kind of line. A shorthand has the kind of the part that failed, or else that of its last part.
     pub kind: StepKind,
-    /// Whether it may fail.
+    /// Whether the line may fail.
     #[serde(default, rename = "optional", skip_serializing_if = "std::ops::Not::not")]
     pub is_optional: bool,
-    /// How it has ended.
+    /// How the line ended.
     pub outcome: StepOutcome,
-    /// The evidence of what it has done.
+    /// The evidence of what the line did.
     #[serde(default, skip_serializing_if = "StepEffect::is_empty")]
     pub effect: StepEffect,
-    /// The same in words, for a step command that has changed something. No decision depends on them.
+    /// The effect in words, for a step command that changed something. No decision depends on this text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub account: String,
 }
@@ -75,9 +75,9 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StepKind {
-    /// It begins a fault, whose receipt may come much later.
+    /// The injection of a fault, whose receipt may come much later.
     Fault,
-    /// It begins a heal.
+    /// `heal`.
     Heal,
     /// `wait`.
     Wait,
@@ -93,11 +93,11 @@ pub enum StepKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StepOutcome {
-    /// It has done what it says.
+    /// The line did what it says.
     Done,
     /// The run has ended first.
     Interrupted,
-    /// It has timed out, or missed its aim.
+    /// The line timed out, or missed its aim.
     Failed(StepFailure),
 }
 
@@ -130,7 +130,7 @@ pub enum FailureCause {
     TimedOut,
     /// The node whose message was awaited has sent no byte.
     NothingSent,
-    /// Bytes have arrived without waking their receiver, so it had closed their connection.
+    /// Bytes arrived without waking the receiver, which must have closed the connection.
     CallExpired,
     /// A node has read a request, and sent nothing back.
     Unanswered,
@@ -170,16 +170,16 @@ pub enum FailureCause {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepEffect {
-    /// The data that it has delivered.
+    /// The data that the line delivered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delivered: Vec<LinkBytes>,
-    /// The data that it has lost.
+    /// The data that the line dropped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<LinkBytes>,
-    /// The writes that its clients have sent.
+    /// The writes that clients sent for the line.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written: Vec<ScriptedWrite>,
-    /// The node that it has made win an election, and the term.
+    /// The winner of the election that the line staged, and the term.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub elected: Option<(NodeId, Term)>,
     /// For `until read-back`: the leader, and whether it has answered a read of every key while it led.
@@ -200,9 +200,9 @@ pub struct LinkBytes(pub NodeId, pub NodeId, pub usize);
 /// A write that a step command has sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptedWrite {
-    /// Its key.
+    /// The key of the write.
     pub key: String,
-    /// Its value, if it sets a register.
+    /// The value, if the write sets a register.
     pub value: Option<Value>,
 }
 
@@ -238,17 +238,17 @@ impl Step {
         }
     }
 
-    /// Why it has failed, if it has.
+    /// Why the line failed; `None` if it did not.
     pub fn failure(&self) -> Option<&StepFailure> {
         if let StepOutcome::Failed(failure) = &self.outcome { Some(failure) } else { None }
     }
 
-    /// Whether it has failed although it is not optional.
+    /// True if a required line has failed.
     pub fn has_left_script(&self) -> bool {
         self.failure().is_some() && !self.is_optional
     }
 
-    /// Whether it is a step command.
+    /// True for a step command.
     pub fn is_command(&self) -> bool {
         matches!(self.kind, StepKind::Command | StepKind::Opening)
     }
@@ -269,7 +269,7 @@ impl StepFailure {
 }
 
 impl StepEffect {
-    /// Whether it says nothing.
+    /// True if the line had no effect.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -286,7 +286,7 @@ impl StepEffect {
 }
 
 impl LinkBytes {
-    /// Adds it to the sums by link. A link without bytes stays out of them.
+    /// Adds these bytes to the sum of their link. A link without bytes gets no sum.
     pub fn add_to(self, sums: &mut Vec<Self>) {
         let Self(from, to, bytes) = self;
         match sums.iter_mut().find(|sum| (sum.0, sum.1) == (from, to)) {

@@ -37,7 +37,7 @@ pub struct Disturbance {
     pub(crate) injected: Time,
     /// The start and the end of the heal. Only a change of members without proof lasts longer.
     pub(crate) healing: Option<(Time, Time)>,
-    /// The start of its heal, if that has failed to prove the return of a member.
+    /// The start of the fault's heal, if that heal has failed to prove the return of a member.
     doubtful_from: Option<Time>,
     /// The start of the heal of a replacement by which nodes that this fault has removed may have arrived.
     /// They stay voters after that heal.

@@ -92,7 +92,7 @@ pub fn has_campaigned_by_itself(history: &History, campaign: (NodeId, Term)) -> 
     })
 }
 
-/// Returns the start of each wait for a failover that has ended with a write, or without one.
+/// Returns the start of each wait for a failover that has succeeded, or of each that has not.
 pub fn failovers(history: &History, has_succeeded: bool) -> impl Iterator<Item = Time> {
     let waits =
         history.script().iter().filter(move |entry| entry.event == ScriptEvent::Failover(has_succeeded));

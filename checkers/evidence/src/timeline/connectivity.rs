@@ -33,34 +33,44 @@ pub fn possible_voters<'a>(
     let mut possible = Configurations::from([nodes.iter().copied().collect()]);
     for fault in faults.filter(|fault| !fault.effect.removed.is_empty()) {
         let FaultEffect { removed, arrived, .. } = &fault.effect;
-        let changed: Configurations = possible.iter().map(|voters| &(voters - removed) | arrived).collect();
+        let after_change = possible.iter().map(|voters| &(voters - removed) | arrived).collect();
         if fault.has_removed(from, until) {
-            possible = changed;
+            possible = after_change;
             continue;
         }
 
-        // Nodes leave and return one by one, except in a replacement. Before that, its newcomers may have had
-        // to become learners, and its heal makes each node a voter again.
-        let is_replacement = !arrived.is_empty();
-        let is_healing = !fault.is_before_heal(until);
-        let mut single: Vec<_> = arrived.iter().collect();
-        if !is_replacement || is_healing {
-            single.extend(removed);
-        }
-        for &node in single {
-            let node = BTreeSet::from([node]);
-            possible.extend(possible.iter().map(|voters| voters - &node).collect::<Vec<_>>());
-            if is_replacement && is_healing {
-                possible.extend(possible.iter().map(|voters| voters | &node).collect::<Vec<_>>());
+        let (may_leave, may_join) = single_changes(fault, until);
+        for &node in may_leave {
+            for voters in possible.clone() {
+                possible.insert(&voters - &BTreeSet::from([node]));
+                if may_join {
+                    possible.insert(&voters | &BTreeSet::from([node]));
+                }
             }
             if possible.len() > SETS_MAX {
                 // No set of nodes is a majority of no voters, so nothing is required.
                 return Configurations::from([BTreeSet::new()]);
             }
         }
-        possible.extend(changed);
+        possible.extend(after_change);
     }
     possible
+}
+
+/// Returns the nodes that a fault may have made leave the voters one by one until this time, and whether they
+/// may also have joined one by one.
+fn single_changes(fault: &Disturbance, until: Time) -> (Vec<&NodeId>, bool) {
+    let FaultEffect { removed, arrived, .. } = &fault.effect;
+    if arrived.is_empty() {
+        return (removed.iter().collect(), false);
+    }
+    // A replacement is one change, but its newcomers may first have had to become learners. Its heal then
+    // makes each node a voter again, one after the other.
+    if fault.is_before_heal(until) {
+        (arrived.iter().collect(), false)
+    } else {
+        (arrived.iter().chain(removed).collect(), true)
+    }
 }
 
 /// A period in which no fault, node or configuration changed.
@@ -147,8 +157,9 @@ impl Health<'_> {
             let (from, until) = (pair[0], pair[1]);
             let settled = !changing.iter().any(|&(began, ended)| began < until && ended > from);
             let inside = Window { from: from + 1, until: until - 1 };
-            let period = StablePeriod { from, until, settled, ..StablePeriod::default() };
-            period.with(evidence, self.in_force(inside), &traced)
+            let mut period = StablePeriod { from, until, settled, ..StablePeriod::default() };
+            period.fill(evidence, self.in_force(inside), &traced);
+            period
         };
         edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect()
     }
@@ -200,48 +211,59 @@ impl StablePeriod {
         self.faulty.extend(&impact.degraded);
     }
 
-    fn with<'a>(
-        mut self,
+    /// Fills in the state of a period that has only its times, from the faults in force and the traces.
+    fn fill<'a>(
+        &mut self,
         evidence: &Evidence,
-        fault_periods: impl Iterator<Item = &'a FaultPeriod> + Clone,
+        in_force: impl Iterator<Item = &'a FaultPeriod> + Clone,
         traced: &Traced,
-    ) -> Self {
+    ) {
         self.topology = evidence.expectations.topology();
         self.running = self.topology.all().into_iter().collect();
 
-        for FaultPeriod { fault, impact, .. } in fault_periods.clone() {
-            let effect = &fault.effect;
-            if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
-                self.add(effect, impact);
-                self.removed.retain(|node| !effect.arrived.contains(node));
-                // Until a replacement is certain, those that leave count towards the old majority.
-                let is_certain =
-                    fault.removed_at().is_some_and(|at| at <= self.from) && fault.is_known_until(self.until);
-                if effect.arrived.is_empty() || is_certain || !fault.is_before_heal(self.until) {
-                    self.removed.extend(&effect.removed);
-                }
+        for FaultPeriod { fault, impact, .. } in in_force.clone() {
+            let is_healed = fault.healing.is_some_and(|(_, healed)| healed <= self.from);
+            if !is_healed {
+                self.add(&fault.effect, impact);
+                self.add_removed_voters(fault);
             }
-            if !fault.has_removed(self.from, self.until) {
-                self.outside.extend(&effect.arrived);
-            }
-            if self.from < fault.injected {
-                self.outside.extend(&effect.removed);
-            } else {
-                self.outside.extend(effect.removed.difference(&effect.learners));
-            }
+            self.add_outsiders(fault);
         }
 
         // The configurations in the traces take precedence over those that the faults make possible.
-        let possible = possible_voters(
-            &self.topology.voters(),
-            fault_periods.map(|acting| &acting.fault),
-            self.from,
-            self.until,
-        );
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
-        let known: BTreeSet<_> = known.cloned().collect();
-        self.configurations = if known.is_empty() { possible } else { known };
-        self
+        self.configurations = known.cloned().collect();
+        if self.configurations.is_empty() {
+            let faults = in_force.map(|period| &period.fault);
+            self.configurations = possible_voters(&self.topology.voters(), faults, self.from, self.until);
+        }
+    }
+
+    fn add_removed_voters(&mut self, fault: &Disturbance) {
+        let FaultEffect { removed, arrived, .. } = &fault.effect;
+        self.removed.retain(|node| !arrived.contains(node));
+
+        // Until a replacement is certain, the nodes that leave count towards the old majority.
+        let is_certain =
+            fault.removed_at().is_some_and(|at| at <= self.from) && fault.is_known_until(self.until);
+        let is_open_replacement = !arrived.is_empty() && !is_certain && fault.is_before_heal(self.until);
+        if !is_open_replacement {
+            self.removed.extend(removed);
+        }
+    }
+
+    /// Adds the nodes that may not even be learners because of a fault.
+    fn add_outsiders(&mut self, fault: &Disturbance) {
+        let FaultEffect { removed, arrived, learners, .. } = &fault.effect;
+        if !fault.has_removed(self.from, self.until) {
+            self.outside.extend(arrived);
+        }
+        // A removed node is back as a learner only when the injection is complete.
+        if self.from < fault.injected {
+            self.outside.extend(removed);
+        } else {
+            self.outside.extend(removed.difference(learners));
+        }
     }
 
     /// Returns whether both nodes run and receive each other's packets.

@@ -51,24 +51,30 @@ impl Timeline {
 
     /// Returns by how much each counter has risen in each of these periods, which must be in order.
     pub fn rises(evidence: &Evidence, periods: &[Range<Time>]) -> Vec<BTreeMap<&'static str, u64>> {
+        assert!(
+            periods.is_sorted_by_key(|period| period.start),
+            "one pass over the events serves all periods"
+        );
         let mut timeline = Self::before(evidence);
         let mut events = events(evidence).into_iter().peekable();
         let mut totals_at = |end: Time| {
             while let Some((time, event)) = events.next_if(|(time, _)| *time < end) {
                 timeline.follow_recorded(time, event);
             }
-            COUNTERS.iter().map(|counter| timeline.total(counter).unwrap_or(0)).collect::<Vec<_>>()
+            let totals = COUNTERS.iter().map(|counter| (counter.name, timeline.total(counter).unwrap_or(0)));
+            totals.collect::<BTreeMap<_, _>>()
         };
 
-        let rises = periods.iter().map(|period| {
-            let totals = totals_at(period.start).into_iter().zip(totals_at(period.end));
-            COUNTERS
-                .iter()
-                .zip(totals)
-                .map(|(it, (before, after))| (it.name, after.saturating_sub(before)))
-                .collect()
-        });
-        rises.collect()
+        let mut rises = Vec::new();
+        for period in periods {
+            let before = totals_at(period.start);
+            let mut rise = totals_at(period.end);
+            for (name, total) in &mut rise {
+                *total = total.saturating_sub(before[name]);
+            }
+            rises.push(rise);
+        }
+        rises
     }
 
     /// Returns the time of the event with which a counter first exceeded this value after the boot.

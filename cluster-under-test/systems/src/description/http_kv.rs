@@ -68,7 +68,7 @@ pub struct HttpKvOptions {
     pub(crate) body: String,
     /// The request that writes a key if it has the value `{from}`, or the revision `{revision}`.
     pub(crate) cas: Option<RequestLine>,
-    /// Its body; by default, that of a write.
+    /// The body of an addition; by default, that of a write.
     pub(crate) cas_body: Option<String>,
     /// The request that deletes a key.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -26,7 +26,7 @@ pub(super) struct Shape(BTreeMap<String, Expected>);
 
 #[derive(Debug)]
 enum Expected {
-    /// It tells a missing key from a written one, so any other value may mean something else.
+    /// This text tells a missing key from a written one, so any other value may mean something else.
     Text(String),
     Form(String),
     Anything,

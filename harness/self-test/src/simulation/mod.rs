@@ -25,6 +25,7 @@ use std::path::Path;
 use checkers::{Budget, CHECKERS, Finding};
 use evidence::Evidence;
 use harness::plan::Plan;
+use harness::plan::plan_file;
 use harness::report::files::judge_run;
 use harness::results::appendix;
 use harness::results::run_dir::{RunDir, dated_directory};
@@ -110,7 +111,7 @@ impl Simulation {
         for (name, text) in files {
             harness::os::write(&directory.join(name), &text)?;
         }
-        self.plan.write(&directory.join("plan.json"))?;
+        plan_file::write(&self.plan, &directory.join("plan.json"))?;
         let run = RunDir::open(&directory)?;
         appendix::append(&run, &evidence, &judge_run(&run)?.findings).map(|()| run)
     }

@@ -32,6 +32,8 @@ use super::network::{CLUSTER, SimNetwork};
 use super::steps::LastWrite;
 use super::tracer::SimTracer;
 use super::{Environment, SimulatedRun, Simulation};
+use harness::plan::execution;
+use harness::plan::validate;
 
 /// The clients that share the reads of all keys. A single client would fall behind a workload that keeps
 /// adding keys.
@@ -110,7 +112,7 @@ pub(super) fn run(
     &Simulation { ref plan, environment }: &Simulation,
     with_files: bool,
 ) -> Result<SimulatedRun> {
-    plan.check_system()?;
+    validate::check_system(plan)?;
     let mut world = World::new(plan, environment)?;
     let nodes = world.nodes();
     let limit = plan.recovery_limit_ms * MILLISECOND + STAGE_POLL;
@@ -162,7 +164,7 @@ pub(super) fn run(
 fn inject_faults(plan: &Plan, world: World) -> Result<World> {
     let world = RefCell::new(world);
     let simulated = Simulated { world: &world, plan };
-    let execution = plan.execution(Duration::from_nanos(world.borrow().shared.agenda.now));
+    let execution = execution::of(plan, Duration::from_nanos(world.borrow().shared.agenda.now));
     let mut record = |record: Record| {
         let shared = &mut world.borrow_mut().shared;
         match record {

@@ -17,7 +17,7 @@ use super::promises::Promises;
 use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
 use crate::plan::consent::Admitted;
-use crate::plan::{FaultSource, Plan, Planner, Trial};
+use crate::plan::{FaultSource, Plan, Planner, Trial, timers};
 use crate::results::evidence::read_evidence;
 use crate::results::exact::Exactness;
 use crate::run::calibrate::Calibrated;
@@ -351,7 +351,7 @@ fn timers(plan: &Plan) -> Result<()> {
         return line("timers", "not measured, so those of the description are used");
     };
     line("timers", &measured.to_string())?;
-    plan.timer_remarks().iter().try_for_each(|remark| line("", &remark.to_string()))
+    timers::remarks(plan).iter().try_for_each(|remark| line("", &remark.to_string()))
 }
 
 /// Says whether two stepped runs are the same, and keeps them only if there is something to look at.

@@ -26,7 +26,7 @@ use self::chart::{Chart, Placed, ShownFault};
 use self::frame::table_head;
 use self::nodes::NodeSections;
 use crate::os::short_path;
-use crate::plan::Plan;
+use crate::plan::{Plan, outline};
 use crate::results::argument::Record;
 use crate::results::judgement::Judgement;
 use crate::results::locate::name_of_example;
@@ -288,7 +288,7 @@ impl<'a> RunPage<'a> {
 
         let settings = serde_json::to_value(&plan.settings).expect("settings have string keys only");
         // A description file passes only some of the settings to the nodes.
-        let passed = plan.passed_settings();
+        let passed = outline::passed_settings(plan);
         let settings = settings.as_object().into_iter().flatten();
         let settings = settings.filter(|(name, value)| !value.is_null() && passed.contains(*name));
         let settings = settings.map(|(name, value)| {

@@ -29,7 +29,7 @@ pub(crate) struct SeriesReport<'a> {
     pub is_of_tests: bool,
     /// The open failures first.
     pub failures: Vec<Item>,
-    /// The promises of its tests, and the lines about them for a text.
+    /// The promises of the series' tests, for the page and as lines of text.
     pub promises: Vec<PromiseItem>,
     pub promise_lines: Vec<Labelled>,
     /// Whatever else keeps the series from passing, and warnings.
@@ -48,11 +48,11 @@ pub(crate) struct SeriesReport<'a> {
 
 /// A promise with its tests.
 pub(crate) struct PromiseItem {
-    /// Its state in words, and the style of those.
+    /// The state of the promise in words, and the verdict whose style these words get.
     pub label: &'static str,
     pub verdict: Option<SeriesVerdict>,
     pub statement: String,
-    /// What its tests have shown, or why they have not.
+    /// What the tests of the promise have shown, or why they have shown nothing.
     pub note: String,
     pub tests: Option<Table>,
 }

@@ -31,73 +31,77 @@ pub(super) struct Edit {
     pub candidate: Candidate,
 }
 
-impl Candidate {
-    /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and
-    /// last those that only make the result easier to read.
-    pub(super) fn edits(&self, system: &System) -> Vec<Edit> {
-        // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may
-        // break it too.
-        if !self.assertions.is_empty() {
-            return Vec::new();
-        }
-        let limits: Vec<_> = self.options.iter().filter(|option| is_small_limit(option, system)).collect();
-        // An edit applies to all repetitions of its script.
-        let mut scripts = self.schedule.0.clone();
-        scripts.dedup();
-
-        let mut list = EditList { original: self, edits: Vec::new() };
-        list.halve_schedule();
-        list.keep_one_fault();
-        list.remove_workloads();
-        list.simplify_cluster(&limits);
-        list.weaken_or_remove_faults();
-        list.remove_limits(&limits);
-        list.remove_lines(&scripts);
-        list.simplify_lines(&scripts);
-        list.edits
+/// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and
+/// last those that only make the result easier to read.
+pub(super) fn all(candidate: &Candidate, system: &System) -> Vec<Edit> {
+    // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may
+    // break it too.
+    if !candidate.assertions.is_empty() {
+        return Vec::new();
     }
+    let limits: Vec<_> = candidate.options.iter().filter(|option| is_small_limit(option, system)).collect();
+    // An edit applies to all repetitions of its script.
+    let mut scripts = candidate.schedule.0.clone();
+    scripts.dedup();
 
-    /// Lowers the time limit of each `until` to at most `limit_ms`.
-    pub(super) fn limit_waits(&mut self, limit_ms: u64) {
-        for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-            let limit_ms = limit_ms.max(WAIT_MIN_MS);
-            if let Instruction::Until(condition, own_ms) = step.unmarked()
-                && limit_ms < *own_ms
-            {
-                *step = Instruction::Until(condition.clone(), limit_ms).optional();
-            }
+    let mut list = EditList { original: candidate, edits: Vec::new() };
+    list.halve_schedule();
+    list.keep_one_fault();
+    list.remove_workloads();
+    list.simplify_cluster(&limits);
+    list.weaken_or_remove_faults();
+    list.remove_limits(&limits);
+    list.remove_lines(&scripts);
+    list.simplify_lines(&scripts);
+    list.edits
+}
+
+/// Lowers the time limit of each `until` to at most `limit_ms`.
+pub(super) fn limit_waits(candidate: &mut Candidate, limit_ms: u64) {
+    for step in candidate.schedule.steps_mut() {
+        let limit_ms = limit_ms.max(WAIT_MIN_MS);
+        if let Instruction::Until(condition, own_ms) = step.unmarked()
+            && limit_ms < *own_ms
+        {
+            *step = Instruction::Until(condition.clone(), limit_ms).optional();
         }
     }
+}
 
-    /// Whether its required step commands still come in the situation for which the `original` has them.
-    /// After a change of the cluster or of an earlier line, such a command might succeed only because of the
-    /// bug, and no fix could pass the scenario. Only a kill may replace a power loss, as it does in a suite.
-    pub(super) fn keeps_staging_of(&self, original: &Self) -> bool {
-        let cluster = |candidate: &Self| {
-            let mut options = candidate.options.clone();
-            options.retain(|option| !option.starts_with("workload="));
-            (candidate.nodes, options)
+/// Whether the required step commands of a candidate still come in the situation for which the `original` has
+/// them. After a change of the cluster or of an earlier line, such a command might succeed only because of
+/// the bug, and no fix could pass the scenario. Only a kill may replace a power loss, as it does in a suite.
+pub(super) fn keeps_staging_of(candidate: &Candidate, original: &Candidate) -> bool {
+    let has_same_cluster = cluster_of(candidate) == cluster_of(original);
+    let originals = steps_with_kills(original);
+    for steps in steps_with_kills(candidate) {
+        let Some(last) = steps.iter().rposition(|step| matches!(step, Instruction::StepCommand(_))) else {
+            continue;
         };
-        let [own, others] = [self, original].map(|candidate| {
-            let mut schedule = candidate.schedule.clone();
-            replace_fault(&mut schedule, POWER_LOSS.name, KILL.name);
-            schedule.0
-        });
-        own.iter().all(|Script { steps, .. }| {
-            let last = steps.iter().rposition(|step| matches!(step, Instruction::StepCommand(_)));
-            last.is_none_or(|last| {
-                cluster(self) == cluster(original)
-                    && others.iter().any(|other| other.steps.starts_with(&steps[..=last]))
-            })
-        })
-    }
-
-    /// Replaces a script in all its repetitions.
-    fn replace(&mut self, old: &Script, new: &Script) {
-        for script in self.schedule.0.iter_mut().filter(|script| *script == old) {
-            script.clone_from(new);
+        if !has_same_cluster || !originals.iter().any(|other| other.starts_with(&steps[..=last])) {
+            return false;
         }
     }
+    true
+}
+
+/// Replaces a script in all its repetitions.
+fn replace(candidate: &mut Candidate, old: &Script, new: &Script) {
+    for script in candidate.schedule.0.iter_mut().filter(|script| *script == old) {
+        script.clone_from(new);
+    }
+}
+
+/// The size and the options of a candidate's cluster.
+fn cluster_of(candidate: &Candidate) -> (u16, Vec<&String>) {
+    (candidate.nodes, candidate.options.iter().filter(|option| !option.starts_with("workload=")).collect())
+}
+
+/// The steps of each script, with a kill in place of each power loss.
+fn steps_with_kills(candidate: &Candidate) -> Vec<Vec<Instruction>> {
+    let mut schedule = candidate.schedule.clone();
+    replace_fault(&mut schedule, POWER_LOSS.name, KILL.name);
+    schedule.0.iter().map(Script::written).collect()
 }
 
 /// Collects the edits of one candidate, in the order in which they are tried.
@@ -117,7 +121,7 @@ impl EditList<'_> {
             && after.length_ms(0) < WAIT_MIN_MS
             && (after.length_ms(0) < before.length_ms(0) || before.0.iter().any(waits_for_event));
         let tests_enough = !after.0.is_empty() && !is_too_short;
-        if candidate != *self.original && tests_enough && candidate.keeps_staging_of(self.original) {
+        if candidate != *self.original && tests_enough && keeps_staging_of(&candidate, self.original) {
             self.edits.push(Edit { about, removes: removes.cloned(), candidate });
         }
     }
@@ -213,28 +217,32 @@ impl EditList<'_> {
             self.add(format!("without the scenario {}", script.name), None, &|edited| {
                 edited.schedule.0.retain(|other| other != script);
             });
-            let has_last_wait = script.steps.last() == Some(&Instruction::Wait(LAST_WAIT_MS));
-            let length = script.steps.len() - usize::from(has_last_wait);
+            let written = script.written();
+            let has_last_wait = written.last() == Some(&Instruction::Wait(LAST_WAIT_MS));
+            let length = written.len() - usize::from(has_last_wait);
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
             for part in halves.chain((0..length).map(|position| position..position + 1)) {
-                let steps = &script.steps[part.clone()];
+                let steps = &written[part.clone()];
                 // Number equal lines, so that each edit has its own `about`.
-                let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
+                let nth = written[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
                 let nth = if nth > 1 { format!(" number {nth}") } else { String::new() };
                 let about = format!("without `{}`{nth} of {}", joined(steps, "; "), script.name);
-                self.add(about, None, &|edited| edited.replace(script, &without(script, part.clone())));
+                let mut shorter = script.clone();
+                shorter.remove(part);
+                self.add(about, None, &|edited| replace(edited, script, &shorter));
             }
         }
     }
 
     fn simplify_lines(&mut self, scripts: &[Script]) {
         for script in scripts {
-            for (position, step) in script.steps.iter().enumerate() {
+            for (position, step) in script.steps().enumerate() {
                 let Some(simpler) = simpler(step) else { continue };
+                let about = format!("with `{simpler}`");
                 let mut changed = script.clone();
-                changed.steps[position] = simpler;
-                self.add(format!("with `{}`", changed.steps[position]), None, &|edited| {
-                    edited.replace(script, &changed);
+                *changed.steps_mut().nth(position).expect("the copy has the same steps") = simpler;
+                self.add(about, None, &|edited| {
+                    replace(edited, script, &changed);
                 });
             }
         }
@@ -252,7 +260,7 @@ pub(crate) fn includes(fault: &str, other: &str) -> bool {
 
 /// Replaces a fault everywhere by a simpler one that it includes, such as `power-loss` by `kill`.
 fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
-    for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+    for step in schedule.steps_mut() {
         // Without `hold`, no command can choose the winner of an election. Cut off the leader and wait for
         // any successor instead.
         if old == "hold" && matches!(step.unmarked(), Instruction::StepCommand(StepCommand::Elect { .. })) {
@@ -280,14 +288,10 @@ fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
 /// Removes the faults for whose names `is_meant` holds, with their heals, and with the step commands that
 /// need them.
 fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
-    let is_meant =
-        |step: &Instruction| matches!(step, Instruction::Inject(injection) if is_meant(injection.fault.name));
     for script in &mut schedule.0 {
-        while let Some(position) = script.steps.iter().position(is_meant) {
-            *script = without(script, position..position + 1);
-        }
+        script.retain(|step| !step.injection().is_some_and(|injection| is_meant(injection.fault.name)));
         if !script.has_hold() {
-            script.steps.retain(|step| !matches!(step.unmarked(), Instruction::StepCommand(_)));
+            script.retain(|step| step.command().is_none());
         }
     }
 }
@@ -295,35 +299,21 @@ fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
 /// Returns the end of a script, from its last fault on. If that waits for an event, only a short fixed wait
 /// is left.
 pub(super) fn only_last_fault(script: &Script) -> Option<Script> {
-    let last = script.steps.iter().rposition(|step| matches!(step, Instruction::Inject(_)))?;
-    let mut end = without(script, 0..last);
+    let last = script.steps().rposition(|step| step.injection().is_some())?;
+    let mut end = script.clone();
+    end.remove(..last);
     if waits_for_event(&end) {
-        end.steps.retain(|step| !matches!(step, Instruction::Wait(_)));
-        end.steps.push(Instruction::Wait(LAST_WAIT_MS));
+        end.retain(|step| !matches!(step, Instruction::Wait(_)));
+        end.push(Instruction::Wait(LAST_WAIT_MS));
     } else if end.length_ms(0) < WAIT_MIN_MS {
-        end.steps.push(Instruction::Wait(WAIT_MIN_MS));
+        end.push(Instruction::Wait(WAIT_MIN_MS));
     }
     Some(end)
 }
 
 /// Whether a script waits for something that the system does, such as an election.
 fn waits_for_event(script: &Script) -> bool {
-    script
-        .steps
-        .iter()
-        .any(|step| matches!(step.unmarked(), Instruction::Until(Condition::Counted { .. }, _)))
-}
-
-/// Removes the lines at these positions, and the heals of their faults.
-fn without(script: &Script, positions: std::ops::Range<usize>) -> Script {
-    let faults_before =
-        |end| script.steps[..end].iter().filter(|step| matches!(step, Instruction::Inject(_))).count();
-    let mut smaller = script.clone();
-    smaller.steps.drain(positions.clone());
-    for number in (faults_before(positions.start) + 1..=faults_before(positions.end)).rev() {
-        smaller.forget_fault(number);
-    }
-    smaller
+    script.steps().any(|step| matches!(step.unmarked(), Instruction::Until(Condition::Counted { .. }, _)))
 }
 
 /// Returns fewer writes, a shorter wait, or a fault on fewer nodes.
@@ -350,11 +340,10 @@ mod tests {
     use super::*;
 
     fn edits_of(steps: &[&str]) -> Vec<String> {
-        let steps = steps.iter().map(|step| step.parse().expect(step)).collect();
-        let script = Script { name: "a".to_owned(), steps, ..Script::default() };
+        let script = Script::new("a", steps.iter().map(|step| step.parse().expect(step)));
         let candidate = Candidate { nodes: 5, schedule: Schedule(vec![script]), ..Candidate::default() };
         let system = systems::find("raft-kv").expect("it is built in");
-        candidate.edits(system).into_iter().map(|edit| edit.about).collect()
+        all(&candidate, system).into_iter().map(|edit| edit.about).collect()
     }
 
     #[test]

@@ -24,12 +24,12 @@ mod trial;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use evidence::text::count;
-
 use edit::Edit;
 pub(crate) use edit::includes;
+use evidence::text::count;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
+use trial::{Goal, Hit, Question, Round, TestedCandidate};
 
 use super::failure::RunOccurrence;
 use super::replay::REPLAYS;
@@ -41,7 +41,6 @@ use crate::plan::consent::Admitted;
 use crate::report::{Task, print_progress};
 use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, is_interrupted};
-use trial::{Goal, Hit, Question, Round, TestedCandidate};
 
 /// The file from which an interrupted shrinker continues.
 pub(crate) const STATE_FILE: &str = "shrink.json";
@@ -175,9 +174,9 @@ impl ShrinkOptions<'_> {
         }
         let is_minimal = shrinker.search()?;
         shrinker.deadline = began + self.budget;
-        let measured = shrinker.most_reliable()?;
+        let measured = reliable::most_reliable(&shrinker)?;
         if measured.rate.hits > 0 && measured.edit.candidate != shrinker.smallest().edit.candidate {
-            shrinker.test_causes_again(&measured)?;
+            reliable::test_causes_again(&mut shrinker, &measured)?;
         }
         shrinker.finish(measured, is_minimal).map(Some)
     }
@@ -279,7 +278,7 @@ impl Shrinker<'_> {
     /// Selects the first candidate: the smallest one that fails in at least half of its runs, or else the one
     /// that failed most often.
     fn begin(&mut self) -> Result<()> {
-        let starts = self.task.starts()?;
+        let starts = start::starts(self.task)?;
         let last = starts.len() - 1;
         for (position, edit) in starts.into_iter().enumerate().skip(self.state.starts_tried) {
             if self.state.has_begun || self.is_over() {
@@ -341,7 +340,7 @@ impl Shrinker<'_> {
     fn announce_smallest(&self) -> Result<()> {
         let TestedCandidate { edit, last_hit, .. } = self.smallest();
         let hit = last_hit.as_ref().expect("a candidate is accepted for a failed run");
-        (self.task.on_smaller)(self.task.reproduction(&edit.candidate, hit))
+        (self.task.on_smaller)(start::reproduction(self.task, &edit.candidate, hit))
     }
 
     /// The number of runs without a fault that must pass before it is called a cause.
@@ -395,7 +394,7 @@ impl Shrinker<'_> {
         let faults = smallest.edit.candidate.faults();
         let needed = &self.needed() & &faults;
         let mut trials = Vec::<TestedCandidate>::new();
-        for mut edit in smallest.edit.candidate.edits(self.task.plan.system()) {
+        for mut edit in edit::all(&smallest.edit.candidate, self.task.plan.system()) {
             if trials.len() >= self.jobs(smallest.last_hit.as_ref()) as usize {
                 break;
             }
@@ -406,7 +405,7 @@ impl Shrinker<'_> {
             if left != faults
                 && let Some(shown_ms) = smallest.shown_ms
             {
-                edit.candidate.limit_waits(shown_ms);
+                edit::limit_waits(&mut edit.candidate, shown_ms);
             }
 
             // Runs are expensive, so an edit that was refused for a larger candidate is not retried, unless
@@ -427,7 +426,7 @@ impl Shrinker<'_> {
                 && keeps_needed
                 && is_new
                 && !awaits_cause
-                && self.task.plan_of(&edit.candidate).is_ok()
+                && start::plan_of(self.task, &edit.candidate).is_ok()
             {
                 let goal = self.goal(&edit);
                 trials.push(self.trial(edit, goal));
@@ -474,9 +473,10 @@ impl Shrinker<'_> {
         let candidate = &result.edit.candidate;
         let rate = result.rate;
         let hit = result.last_hit.clone().expect("a candidate is selected for a failed run");
-        let Hit { run, is_stepped, .. } = self.stepped_hit(&result)?.unwrap_or_else(|| hit.clone());
+        let Hit { run, is_stepped, .. } =
+            reliable::stepped_hit(&self, &result)?.unwrap_or_else(|| hit.clone());
         let rate = (rate.hits > 0).then_some(rate);
-        let reproduction = Reproduction { rate, ..self.task.reproduction(candidate, &hit) };
+        let reproduction = Reproduction { rate, ..start::reproduction(self.task, candidate, &hit) };
         let faults = hit.faults;
 
         let end = if !candidate.assertions.is_empty() {

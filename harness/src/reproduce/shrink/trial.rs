@@ -4,16 +4,16 @@
 //! run in real time mostly waits for timeouts, so the time for shrinking depends on the number of rounds, and
 //! hardly on the runs in each.
 
-use evidence::history::MILLISECOND;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use evidence::history::MILLISECOND;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 
-use super::ShrinkOptions;
 use super::edit::Edit;
+use super::{ShrinkOptions, start};
 use crate::failures::{FaultNames, Rate};
 use crate::os::pool;
 use crate::report::{Task, print_progress};
@@ -113,7 +113,7 @@ impl Round<'_> {
         let mut plans = Vec::new();
         let mut queue = Vec::new();
         for (position, trial) in trials.iter().enumerate() {
-            plans.push(self.task.plan_of(&trial.edit.candidate)?);
+            plans.push(start::plan_of(self.task, &trial.edit.candidate)?);
             queue.extend((trial.attempts..trial.goal.tries).map(|nth| (position, nth)));
         }
         let trials = Mutex::new(trials);

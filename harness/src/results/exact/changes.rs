@@ -7,7 +7,7 @@ use evidence::history::Stepping;
 use evidence::text::log_lines::printable;
 use serde::Serialize;
 
-use crate::plan::Plan;
+use crate::plan::{Plan, outline};
 use crate::results::argument::Record;
 
 /// A reason why a replay may differ.
@@ -45,7 +45,7 @@ pub(super) fn between(recorded: &Record, replayed: &Record, stepping: Option<&St
     if let (Some(one), Some(other)) = (&recorded.plan, &replayed.plan) {
         add(Change::Program, hashes(one) != hashes(other));
         add(Change::Path, paths(one) != paths(other));
-        add(Change::Description, !one.changed_fields(other).is_empty());
+        add(Change::Description, !outline::changed_fields(one, other).is_empty());
         add(Change::Settings, one.settings != other.settings);
     }
     if let (Some(one), Some(other)) = (recorded.stepping(), stepping) {

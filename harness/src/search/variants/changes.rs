@@ -8,18 +8,16 @@ use std::sync::LazyLock;
 
 use evidence::history::NodeId;
 use evidence::text::joined;
-use nemesis::faults::PAUSE_WRITES;
-use nemesis::script::{Instruction, Script};
+use nemesis::faults::{Needs, PAUSE_WRITES};
+use nemesis::script::{Condition, FaultId, Injection, Inserted, Instruction, Script, StepCommand};
 use nemesis::targets::Target;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde::Deserialize;
 
-use super::draft::Draft;
-use crate::plan::{ChosenBy, ScheduleContext};
+use crate::plan::ScheduleContext;
+use crate::plan::scenarios::draw_optional_lines;
 use crate::results::disk_use::DiskUse;
-use crate::spec::RunSpec;
-use crate::spec::scenario::Scenario;
 
 /// A variant draws its number of changes from these.
 const CHANGES: [usize; 6] = [1, 1, 2, 2, 2, 3];
@@ -85,168 +83,206 @@ impl Cast {
 struct DrawnChange {
     change: &'static Change,
     cast: Cast,
+    /// True if the faults of the change stay in force until the end of the script.
     lasts: bool,
-    steps: Vec<Instruction>,
-    /// The lines of `meanwhile` if it lasts, and otherwise those of `then`.
-    then: Vec<Instruction>,
+    steps: Script,
+    /// The lines of `meanwhile` if the change lasts, and otherwise those of `then`.
+    then: Script,
 }
 
-impl ScheduleContext<'_> {
-    /// Changes a draft, and returns each change as a clause.
-    pub(super) fn change(&mut self, draft: &mut Draft, disk_uses: &[DiskUse]) -> Vec<String> {
-        let earliest = if self.rng.random_bool(STAYS_WHOLE) { draft.len() } else { draft.opening_end() };
-        let mut position = draft.next_gap(self.rng.random_range(earliest..=draft.len()));
-        let mut clauses = Vec::new();
-        if self.rng.random_bool(ENDS_EARLY) {
-            let length = draft.next_gap(position + self.pick(&DISTANCES));
-            if length < draft.len() {
-                draft.truncate(length);
-                clauses.push("it ends early".to_owned());
-            }
-        }
+/// Makes a few changes to a script, and returns a clause about each for its name.
+pub(super) fn apply(
+    context: &mut ScheduleContext<'_>,
+    script: &mut Script,
+    disk_uses: &[DiskUse],
+) -> Vec<String> {
+    let earliest = if context.rng.random_bool(STAYS_WHOLE) { script.len() } else { script.opening_length() };
+    let position = next_gap(script, context.rng.random_range(earliest..=script.len()));
+    let mut editor = Editor {
+        context,
+        script,
+        disk_uses,
+        position,
+        victim: None,
+        lasting: BTreeSet::new(),
+        meanwhile: Script::default(),
+        clauses: Vec::new(),
+    };
 
-        let mut victim = None;
-        let mut lasting = (BTreeSet::new(), Vec::new());
-        for _ in 0..self.pick(&CHANGES) {
-            let drawn =
-                (0..TRIES).find_map(|_| self.draw_change(draft, position, victim.as_ref(), disk_uses));
-            let Some(DrawnChange { change, cast, lasts, steps, then }) = drawn else { break };
-            let (after, faults) = insert(draft, position, &steps);
-            if steps.iter().any(|step| matches!(step, Instruction::Inject(it) if *it.fault == PAUSE_WRITES)) {
-                draft.read_instead(after);
-            }
+    if editor.context.rng.random_bool(ENDS_EARLY) {
+        editor.end_early();
+    }
+    for _ in 0..editor.context.pick(&CHANGES) {
+        let Some(drawn) = (0..TRIES).find_map(|_| editor.draw()) else { break };
+        editor.insert(drawn);
+    }
+    editor.finish()
+}
 
-            if lasts {
-                lasting.0.extend(faults);
-                // Lines of its own come first, because the usual ones send a write.
-                let place = if change.meanwhile.is_some() { 0 } else { lasting.1.len() };
-                lasting.1.splice(place..place, then);
-            } else {
-                let end = draft.next_gap(after + self.pick(&DURATIONS));
-                let healed = draft.heal(end, faults);
-                insert(draft, healed, &then);
-            }
-            clauses.push(cast.fill(&change.about));
-            victim = Some(cast.node);
-            position = draft.next_gap(after + self.pick(&DISTANCES));
-        }
+/// A script while it is being changed, from its beginning to its end.
+struct Editor<'e, 'a> {
+    context: &'e mut ScheduleContext<'a>,
+    script: &'e mut Script,
+    /// The files that the store was seen to use.
+    disk_uses: &'e [DiskUse],
+    /// Where the next change goes.
+    position: usize,
+    /// The node of the last change.
+    victim: Option<Target>,
+    /// The faults that stay in force until the end, and the lines that run under them alone.
+    lasting: BTreeSet<FaultId>,
+    meanwhile: Script,
+    clauses: Vec<String>,
+}
 
-        let (faults, then) = lasting;
-        if !faults.is_empty() {
-            let active = draft.active(draft.len()).into_iter().map(|(identity, _)| identity);
-            let others = active.filter(|identity| !faults.contains(identity)).collect();
-            let healed = draft.heal(draft.len(), others);
-            draft.insert(healed, &then);
+impl Editor<'_, '_> {
+    /// Drops the rest of the test, soon after the first change.
+    fn end_early(&mut self) {
+        let end = next_gap(self.script, self.position + self.context.pick(&DISTANCES));
+        if end < self.script.len() {
+            self.script.remove(end..);
+            self.clauses.push("it ends early".to_owned());
         }
-        clauses
     }
 
-    /// Returns `None` if the run does not allow the change that was drawn.
-    fn draw_change(
-        &mut self,
-        draft: &Draft,
-        position: usize,
-        victim: Option<&Target>,
-        disk_uses: &[DiskUse],
-    ) -> Option<DrawnChange> {
-        let change = FILE.changes.choose_weighted(&mut self.rng, |change| change.weight).ok()?;
-        let mut named = nodes_around(draft, position);
-        named.shuffle(&mut self.rng);
-        let mut members = self.plan.topology().members();
-        members.shuffle(&mut self.rng);
+    /// Draws a change and its lines. Returns `None` if the run does not allow that change.
+    fn draw(&mut self) -> Option<DrawnChange> {
+        let change = FILE.changes.choose_weighted(&mut self.context.rng, |change| change.weight).ok()?;
+        let cast = self.draw_cast(change);
+        let steps = draw_optional_lines(self.context, &cast.fill(&change.steps), &self.script.roles)?;
 
-        // Prefer the node of the last change, and then those with which the test is busy.
-        let mut candidates = Vec::from_iter(victim.filter(|_| self.rng.random()).cloned());
-        if self.rng.random_ratio(2, 3) {
-            candidates.extend(named);
-        }
-        candidates.extend(members.iter().map(|&node| Target::Nodes([node].into())));
-        let node = candidates[0].clone();
-        let other = candidates.iter().find(|other| **other != node).unwrap_or(&node).clone();
-        let quorum = members.len() / 2;
-        members.retain(|&member| Target::Nodes([member].into()) != node);
-        members.truncate(quorum);
-
-        let cast = Cast { node, other, voters: members, file: self.draw_file(change, disk_uses) };
-        let steps = self.draw_lines(&cast.fill(&change.steps), draft)?;
-        let lasts = self.rng.random_bool(change.lasts);
+        let lasts = self.context.rng.random_bool(change.lasts);
         let then = if lasts { change.meanwhile.as_deref().unwrap_or(MEANWHILE) } else { &change.then };
-        let then = self.draw_lines(&cast.fill(then), draft)?;
+        let then = draw_optional_lines(self.context, &cast.fill(then), &self.script.roles)?;
         Some(DrawnChange { change, cast, lasts, steps, then })
     }
 
-    /// Without a file that the store was seen to use, any will do.
-    fn draw_file(&mut self, change: &Change, disk_uses: &[DiskUse]) -> DiskUse {
-        let seen = DiskUse::draw(
-            disk_uses,
-            |operation| change.operations.iter().any(|it| it == operation),
-            &mut self.rng,
-        );
-        seen.cloned().unwrap_or_else(|| DiskUse {
+    fn draw_cast(&mut self, change: &Change) -> Cast {
+        let rng = &mut self.context.rng;
+        let mut nearby = nodes_around(self.script, self.position);
+        nearby.shuffle(rng);
+        let mut members = self.context.plan.topology().members();
+        members.shuffle(rng);
+
+        // Prefer the node of the last change, and then the nodes with which the test is busy.
+        let mut candidates = Vec::new();
+        if self.victim.is_some() && rng.random() {
+            candidates.extend(self.victim.clone());
+        }
+        if rng.random_ratio(2, 3) {
+            candidates.extend(nearby);
+        }
+        candidates.extend(members.iter().map(|&member| single(member)));
+        let node = candidates[0].clone();
+        let other = candidates.iter().find(|other| **other != node).unwrap_or(&node).clone();
+
+        // With the vote of `node` itself, these voters are just a majority.
+        let voters = members.iter().copied().filter(|&member| single(member) != node);
+        let voters = voters.take(members.len() / 2).collect();
+
+        // Without a file that the store was seen to use, any will do.
+        let is_suitable = |operation: &str| change.operations.iter().any(|own| own == operation);
+        let file = DiskUse::draw(self.disk_uses, is_suitable, rng).cloned().unwrap_or_else(|| DiskUse {
             path: "*".to_owned(),
-            operation: change.operations.choose(&mut self.rng).cloned().unwrap_or_default(),
-        })
+            operation: change.operations.choose(rng).cloned().unwrap_or_default(),
+        });
+        Cast { node, other, voters, file }
     }
 
-    /// Lines with step commands get a `hold all` around them.
-    pub(super) fn draw_lines(&mut self, lines: &str, draft: &Draft) -> Option<Vec<Instruction>> {
-        if lines.is_empty() {
-            return Some(Vec::new());
+    fn insert(&mut self, DrawnChange { change, cast, lasts, steps, then }: DrawnChange) {
+        let pauses_writes = steps.injections().any(|injection| *injection.fault == PAUSE_WRITES);
+        let Inserted { end, faults } = insert_under_hold(self.script, self.position, steps);
+        if pauses_writes {
+            read_instead_of_writing(self.script, end);
         }
-        // A single node has no voters, which leaves some lines incomplete.
-        let parse =
-            |lines: &str| Scenario::generate("", draft.roles(), Vec::new(), RunSpec::default(), lines).ok();
-        let mut scenario = parse(lines)?;
-        if scenario.has_step_commands() {
-            scenario = parse(&format!("held = hold all\n{lines}\nheal held"))?;
+
+        if lasts {
+            self.lasting.extend(faults);
+            // A change's own lines come first, because the default lines send a write.
+            let place = if change.meanwhile.is_some() { 0 } else { self.meanwhile.len() };
+            self.meanwhile.insert(place, then);
+        } else {
+            let heal = next_gap(self.script, end + self.context.pick(&DURATIONS));
+            let after_heal = self.script.insert_heal(heal, faults);
+            insert_under_hold(self.script, after_heal, then);
         }
-        let repetition = self.rng.random::<u32>().into();
-        let Script { steps, .. } = self.script(&scenario, ChosenBy::Seed, repetition).ok()?;
-        Some(
-            steps
-                .into_iter()
-                .filter(|step| *step != Instruction::Wait(0))
-                .map(Instruction::optional)
-                .collect(),
-        )
+
+        self.clauses.push(cast.fill(&change.about));
+        self.victim = Some(cast.node);
+        self.position = next_gap(self.script, end + self.context.pick(&DISTANCES));
+    }
+
+    /// Lets the cluster run for a while with only the lasting faults. Returns the clauses.
+    fn finish(self) -> Vec<String> {
+        if !self.lasting.is_empty() {
+            let end = self.script.len();
+            let in_force: BTreeSet<_> = self.script.in_force(end).into_keys().collect();
+            let after_heal = self.script.insert_heal(end, &in_force - &self.lasting);
+            self.script.insert(after_heal, self.meanwhile);
+        }
+        self.clauses
     }
 }
 
-/// Inserts drawn lines, without their own `hold all` where the draft has one. Returns what
-/// [`Draft::insert`] does.
-fn insert(draft: &mut Draft, position: usize, steps: &[Instruction]) -> (usize, BTreeSet<usize>) {
-    let mut script = Script { steps: steps.to_vec(), ..Script::default() };
-    let has_commands = steps.iter().any(|step| matches!(step.unmarked(), Instruction::StepCommand(_)));
-    if has_commands && draft.is_held(position) {
-        script.steps.remove(0);
-        script.forget_fault(1);
+/// Inserts drawn lines. Where the script holds all messages anyway, the lines lose their own `hold all`.
+fn insert_under_hold(script: &mut Script, position: usize, mut lines: Script) -> Inserted {
+    let holds_all =
+        |injection: &Injection| injection.fault.needs == Needs::Steps && injection.target == Target::All;
+    let has_commands = lines.steps().any(|step| step.command().is_some());
+    if has_commands && script.in_force(position).into_values().any(holds_all) {
+        lines.remove(..1);
     }
-    draft.insert(position, &script.steps)
+    script.insert(position, lines)
 }
 
-/// The single nodes and the roles that the steps before and after a position name.
-fn nodes_around(draft: &Draft, position: usize) -> Vec<Target> {
-    let steps = (position.saturating_sub(1)..=position).filter_map(|position| draft.step(position));
-    let targets = steps.flat_map(|step| match step {
-        Instruction::Inject(injection) => vec![&injection.target],
-        Instruction::StepCommand(command) => command.targets(),
-        _ => Vec::new(),
-    });
+/// Returns the first position from `start` on that does not part a fault or a heal from the wait for it.
+fn next_gap(script: &Script, start: usize) -> usize {
+    let is_bound =
+        |step: &Instruction| matches!(step, Instruction::Until(Condition::Injected | Condition::Healed, _));
+    (start..script.len()).find(|&position| !is_bound(script[position].unmarked())).unwrap_or(script.len())
+}
+
+/// Turns the writes from this position on into reads.
+fn read_instead_of_writing(script: &mut Script, position: usize) {
+    for step in script.steps_mut().skip(position) {
+        if let Some(StepCommand::Write(_, nodes) | StepCommand::WriteAgain(nodes)) = step.command() {
+            *step = Instruction::StepCommand(StepCommand::Read(nodes.clone())).optional();
+        }
+    }
+}
+
+/// The single nodes, and the roles of single nodes, that the steps before and after a position name.
+fn nodes_around(script: &Script, position: usize) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for step in (position.saturating_sub(1)..=position).filter_map(|position| script.get(position)) {
+        targets.extend(step.injection().map(|injection| &injection.target));
+        targets.extend(step.command().into_iter().flat_map(StepCommand::targets));
+    }
 
     let mut named = Vec::new();
-    for end in targets.flat_map(Target::ends) {
+    for end in targets.into_iter().flat_map(Target::ends) {
         match end {
-            Target::Nodes(nodes) => named.extend(nodes.iter().map(|&node| Target::Nodes([node].into()))),
-            Target::Role(name) if draft.is_one_node(name) => named.push(end.clone()),
+            Target::Nodes(nodes) => named.extend(nodes.iter().map(|&node| single(node))),
+            Target::Role(name)
+                if matches!(script.roles[name], Target::Leader | Target::Follower | Target::One) =>
+            {
+                named.push(end.clone());
+            }
             _ => {}
         }
     }
     named
 }
 
+fn single(node: NodeId) -> Target {
+    Target::Nodes([node].into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spec::RunSpec;
+    use crate::spec::scenario::Scenario;
 
     #[test]
     fn the_lines_of_every_change_are_valid() {

@@ -10,7 +10,7 @@ use nemesis::script::{Condition, Injection, Instruction, Line, Script, StepComma
 use nemesis::targets::Target;
 use rand::RngExt;
 
-use crate::plan::{ChosenBy, ScheduleContext};
+use crate::plan::{ChosenBy, ScheduleContext, possible, scenarios};
 use crate::spec::scenario::Scenario;
 
 /// The limit of a wait for an event, in election timeouts. After a change, many events never occur.
@@ -19,71 +19,77 @@ const WAIT_TIMEOUTS: u64 = 4;
 const WRITE_FACTORS: [u64; 6] = [1, 1, 1, 1, 3, 20];
 const WRITES_MAX: u64 = 150;
 
-impl ScheduleContext<'_> {
-    pub(super) fn fitted(&mut self, test: &Scenario) -> Script {
-        let has_disks = self.allows(&POWER_LOSS, &Params::default(), ChosenBy::Seed).is_ok();
-        let mut scenario = if has_disks { test.clone() } else { test.without_disk_faults() };
-        let own_size = test.nodes.first().copied().unwrap_or(self.plan.nodes);
-        let factor = self.pick(&WRITE_FACTORS);
+/// Draws the script of a test with only the lines that this run can execute.
+pub(super) fn draw(context: &mut ScheduleContext<'_>, test: &Scenario) -> Script {
+    let has_disks = context.allows(&POWER_LOSS, &Params::default(), ChosenBy::Seed).is_ok();
+    let mut scenario = if has_disks { test.clone() } else { test.without_disk_faults() };
+    let own_size = test.nodes.first().copied().unwrap_or(context.plan.nodes);
+    let factor = context.pick(&WRITE_FACTORS);
 
-        let mut has_hold = false;
-        for line in scenario.lines.iter_mut().flatten() {
-            let plain = if let Line::Optional(plain) = line { &**plain } else { &*line };
-            let fitted = resized(plain.clone(), own_size, self.plan.nodes);
-            *line = match fitted.filter(|line| self.is_possible(test, line, has_hold)) {
-                Some(Line::Inject(injection, amounts)) => {
-                    has_hold |= injection.fault.needs == Needs::Steps;
-                    Line::Inject(injection, amounts)
-                }
-                Some(line @ (Line::Await(..) | Line::Until(..) | Line::StepCommand(..))) => {
-                    Line::Optional(Box::new(line))
-                }
-                Some(line) => line,
-                None => substitute(plain, has_hold),
-            };
+    let mut has_hold = false;
+    for line in scenario.lines.iter_mut().flatten() {
+        let plain = if let Line::Optional(plain) = line { &**plain } else { &*line };
+        let fitted = resized(plain.clone(), own_size, context.plan.nodes);
+        *line = match fitted.filter(|line| is_possible(context, test, line, has_hold)) {
+            Some(Line::Inject(injection, amounts)) => {
+                has_hold |= injection.fault.needs == Needs::Steps;
+                Line::Inject(injection, amounts)
+            }
+            Some(line @ (Line::Await(..) | Line::Until(..) | Line::StepCommand(..))) => {
+                Line::Optional(Box::new(line))
+            }
+            Some(line) => line,
+            None => substitute(plain, has_hold),
+        };
+    }
+
+    // The rest of a script can still need a hold that was left out. Its variant then has only changes.
+    let repetition = context.rng.random::<u32>().into();
+    let mut script = scenarios::draw(context, &scenario, ChosenBy::Seed, repetition).unwrap_or_default();
+    script.retain(|step| !is_only_for_test(step));
+    for step in script.steps_mut() {
+        loosen(context, step, factor);
+    }
+    script
+}
+
+fn is_possible(context: &ScheduleContext<'_>, test: &Scenario, line: &Line, has_hold: bool) -> bool {
+    let alone = test.with_only(line.clone());
+    let needs_hold = line.is_step_command() || matches!(line, Line::Rounds(_));
+    (has_hold || !needs_hold) && possible::check_scenario(context, &alone, ChosenBy::Seed).is_ok()
+}
+
+/// Makes a step ask no more than any script may, and multiplies its writes by `factor`.
+fn loosen(context: &ScheduleContext<'_>, step: &mut Instruction, factor: u64) {
+    step.make_optional();
+    let plain = if let Instruction::Optional(plain) = step { &mut **plain } else { step };
+    match plain {
+        Instruction::Until(_, limit_ms) => {
+            *limit_ms = context.plan.timers().limit_ms(WAIT_TIMEOUTS).min(*limit_ms);
         }
-
-        // The rest of a script can still need a hold that was left out. Its variant then has only changes.
-        let repetition = self.rng.random::<u32>().into();
-        let mut script = self.script(&scenario, ChosenBy::Seed, repetition).unwrap_or_default();
-        script.steps = script.steps.into_iter().filter_map(|step| self.loosened(step, factor)).collect();
-        script
+        Instruction::StepCommand(StepCommand::Write(times, _))
+            if !context.plan.system().client.is_program() =>
+        {
+            *times = WRITES_MAX.min(*times * factor);
+        }
+        // A test may count on a strict disk because it has synced the files of the boot. A variant may
+        // not.
+        Instruction::Inject(injection) if injection.params.has_word("mode", "strict") => {
+            injection.params.set(injection.fault.params, "mode", "ext4").expect("it is the default");
+        }
+        _ => {}
     }
+}
 
-    fn is_possible(&self, test: &Scenario, line: &Line, has_hold: bool) -> bool {
-        let alone = test.with_only(line.clone());
-        let needs_hold = line.is_step_command() || matches!(line, Line::Rounds(_));
-        (has_hold || !needs_hold) && self.check_scenario(&alone, ChosenBy::Seed).is_ok()
-    }
-
-    /// Returns a step that asks no more than any script may, or `None` if it only proves something to its
-    /// test.
-    fn loosened(&self, step: Instruction, factor: u64) -> Option<Instruction> {
-        Some(match step.unmarked() {
-            // A node that a change has taken down would make the first three end the run.
-            Instruction::Until(Condition::Recovered | Condition::Rejoined | Condition::ReadBack, _)
+/// Whether a step only proves something to its test. A node that a change has taken down would even make the
+/// first three end the run.
+fn is_only_for_test(step: &Instruction) -> bool {
+    matches!(
+        step.unmarked(),
+        Instruction::Until(Condition::Recovered | Condition::Rejoined | Condition::ReadBack, _)
             | Instruction::StepCommand(StepCommand::SameTerm(_))
-            | Instruction::Wait(0) => return None,
-            Instruction::Until(condition, limit_ms) => {
-                let limit_ms = self.plan.timers().limit_ms(WAIT_TIMEOUTS).min(*limit_ms);
-                Instruction::Until(condition.clone(), limit_ms).optional()
-            }
-            Instruction::StepCommand(StepCommand::Write(times, nodes))
-                if !self.plan.system().client.is_program() =>
-            {
-                Instruction::StepCommand(StepCommand::Write(WRITES_MAX.min(times * factor), nodes.clone()))
-                    .optional()
-            }
-            // A test may count on a strict disk because it has synced the files of the boot. A variant may
-            // not.
-            Instruction::Inject(injection) if injection.params.has_word("mode", "strict") => {
-                let mut injection = injection.clone();
-                injection.params.set(injection.fault.params, "mode", "ext4").expect("it is the default");
-                Instruction::Inject(injection)
-            }
-            _ => step,
-        })
-    }
+            | Instruction::Wait(0)
+    )
 }
 
 /// Returns what takes the place of a line that the run cannot have.

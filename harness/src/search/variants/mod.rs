@@ -9,25 +9,22 @@
 //! less, and any violation is a bug.
 
 mod changes;
-mod draft;
 mod fit;
 #[cfg(test)]
 mod tests;
 
 use evidence::Observable;
 use nemesis::faults::{self, Needs, Params};
-use nemesis::script::{Condition, Injection, Instruction, Line, Script};
+use nemesis::script::{Injection, Instruction, Line, Script};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 
-use super::endings::MEMBERS_RESTORED_MS;
-use crate::plan::{ChosenBy, Plan, ScheduleContext};
+use crate::plan::{ChosenBy, ScheduleContext, endings};
 use crate::results::disk_use::DiskUse;
 use crate::spec::RunSpec;
 use crate::spec::scenario::Scenario;
-use draft::Draft;
 
 /// The variants in one run. More would save little, and a later one can repair the damage of an earlier one.
 pub(super) const PER_RUN: u32 = 5;
@@ -40,8 +37,6 @@ pub(super) const OTHER_SIZE: f64 = 0.25;
 const USUAL_RATE: u32 = 5;
 /// The entries between two snapshots, for a test that needs some.
 const SNAPSHOT_ENTRIES: u64 = 10;
-/// The share of the variants that end with a restart. It also repairs damage in memory, so most do not.
-const RESTARTED: f64 = 0.25;
 
 /// The preferred options of a test, without those that a run of variants draws.
 pub(super) fn preferences(test: &Scenario) -> RunSpec {
@@ -66,76 +61,51 @@ pub(super) fn draw_surroundings(rng: &mut Pcg64Mcg) -> ([RunSpec; 2], bool) {
     (options, has_load)
 }
 
-impl Plan {
-    /// Demands no effect of any fault or step. The cluster must still recover, and be read.
-    pub(super) fn expect_variants(&mut self) {
-        let expected = &mut self.expectations;
-        expected.faults.clear();
-        expected.bounds.clear();
-        expected.operation_kinds.clear();
-        expected.ok_operations_min = 1;
-        expected.last_scenario = None;
+/// Fails with the reason why the run has no variants of a test.
+///
+/// A variant leaves out the faults that its run does not allow, except for two. A test of joint consensus
+/// is pointless without its replacement of members. And step commands need `hold`, unless there is only
+/// one node, which has no messages to hold.
+pub(super) fn check(context: &ScheduleContext<'_>, test: &Scenario) -> Result<()> {
+    for line in test.lines.iter().flatten() {
+        if let Line::Inject(Injection { fault, params, .. }, _) = line
+            && fault.replaces_members()
+        {
+            context.allows(fault, params, ChosenBy::Seed)?;
+        }
     }
+    if !test.needs(Needs::Steps) || context.plan.nodes == 1 {
+        return check_raft(context);
+    }
+    let hold = faults::find("hold").expect("it is a fault");
+    context
+        .allows(hold, &Params::default(), ChosenBy::Seed)
+        .map_err(|error| error.within("hold cannot be injected"))
 }
 
-impl ScheduleContext<'_> {
-    /// Fails with the reason why the run has no variants of a test. They do without any fault but `hold`, and
-    /// a single node has no messages to hold. But a test of joint consensus is nothing without its change.
-    pub(super) fn check_variants(&self, test: &Scenario) -> Result<()> {
-        for line in test.lines.iter().flatten() {
-            if let Line::Inject(Injection { fault, params, .. }, _) = line
-                && fault.replaces_members()
-            {
-                self.allows(fault, params, ChosenBy::Seed)?;
-            }
-        }
-        if !test.needs(Needs::Steps) || self.plan.nodes == 1 {
-            return self.check_raft();
-        }
-        let hold = faults::find("hold").expect("it is a fault");
-        self.allows(hold, &Params::default(), ChosenBy::Seed)
-            .map_err(|error| error.within("hold cannot be injected"))
+fn check_raft(context: &ScheduleContext<'_>) -> Result<()> {
+    if context.plan.expectations.shown.contains(Observable::Role) {
+        return Ok(());
+    }
+    Err(Error::usage("the tests assume Raft elections"))
+}
+
+/// Draws a variant of a test, with its ending. The name of the variant says what has changed.
+pub(super) fn draw(context: &mut ScheduleContext<'_>, test: &Scenario, disk_uses: &[DiskUse]) -> Script {
+    let mut fitted = fit::draw(context, test);
+    endings::remove_own_ending(&mut fitted);
+
+    // After the insertion, a plain `heal` of the test no longer ends the faults of the changes.
+    let mut script = Script::default();
+    script.insert(0, fitted);
+    let mut clauses = changes::apply(context, &mut script, disk_uses);
+    if endings::end_variant(context, &mut script) {
+        clauses.push("in the end, all nodes restart".to_owned());
     }
 
-    fn check_raft(&self) -> Result<()> {
-        if self.plan.expectations.shown.contains(Observable::Role) {
-            return Ok(());
-        }
-        Err(Error::usage("the tests assume Raft elections"))
-    }
-
-    /// Draws a variant of a test, with its ending. Its name says what has changed.
-    pub(super) fn variant(&mut self, test: &Scenario, disk_uses: &[DiskUse]) -> Script {
-        let script = self.fitted(test);
-        let mut draft = Draft::new(&script);
-        let mut changes = self.change(&mut draft, disk_uses);
-        if self.rng.random_bool(RESTARTED) && self.restart_at_the_end(&mut draft).is_some() {
-            changes.push("in the end, all nodes restart".to_owned());
-        }
-
-        let mut steps = draft.into_steps();
-        steps.extend([
-            Instruction::Heal([].into()),
-            Instruction::Until(Condition::Healed, MEMBERS_RESTORED_MS).optional(),
-            self.until(Condition::Served).optional(),
-            // An election would cure a node that is stuck, so this comes before the next script.
-            self.until(Condition::Rejoined).optional(),
-        ]);
-        steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
-
-        let name = format!("{}, varied: {}", test.name, changes.join("; "));
-        Script { name, steps, roles: script.roles, ..Script::default() }
-    }
-
-    /// Makes each node start from the files that the script has left it, also one that is no longer a member.
-    /// Returns `None` if the run allows no restart.
-    fn restart_at_the_end(&mut self, draft: &mut Draft) -> Option<()> {
-        let lines = "until healed within 2\nuntil served\nwait 0.4\nrestart all by {kill|power-loss}";
-        let steps = self.draw_lines(lines, draft)?;
-        let active = draft.active(draft.len()).into_iter();
-        let others = active.filter(|(_, injection)| !injection.fault.removes_members());
-        let healed = draft.heal(draft.len(), others.map(|(identity, _)| identity).collect());
-        draft.insert(healed, &steps);
-        Some(())
-    }
+    context.remove_hopeless_waits(&mut script);
+    script.forget_origins();
+    script.name = format!("{}, varied: {}", test.name, clauses.join("; "));
+    assert!(script.steps().all(Instruction::may_fail), "each step of a variant may fail");
+    script
 }

@@ -26,9 +26,8 @@ fn variants_have_every_size_and_ask_only_what_raft_promises() {
         assert_eq!(stored, plan.schedule);
 
         for script in &plan.schedule.0[..plan.search.len()] {
-            let is_required = |step: &Instruction| step.clone().optional() != *step;
             assert!(
-                script.name.contains(", varied: ") && !script.steps.iter().any(is_required),
+                script.name.contains(", varied: ") && script.steps().all(Instruction::may_fail),
                 "{script:?}"
             );
             for injection in script.injections() {

@@ -5,6 +5,7 @@ use rand::RngExt;
 use rand::seq::IteratorRandom;
 use systems::error::Result;
 
+use super::occurrences;
 use super::prepare::PreparedCase;
 use super::worker::{RunJob, Worker};
 use crate::failures::Saved;
@@ -17,79 +18,81 @@ use crate::run::calibrate::Calibrated;
 use crate::search::{Queue, Search};
 use crate::series::kinds::Pairing;
 
-impl Worker<'_> {
-    /// Draws the plan of a run. A search takes its scripts from `queue`.
-    pub(super) fn plan(&self, job: &RunJob, queue: Option<&Queue>) -> Result<Admitted<Plan>> {
-        let prepared = &self.cases[job.case];
-        let base = &prepared.planner()?.base;
-        let plan = match prepared.search.as_ref().zip(queue) {
-            Some((search, queue)) => self.plan_of_search(search, queue, &system_of(base), job.seed)?,
-            None => self.plan_among_sides(job)?,
-        };
-        base.admit(Plan { case: Some(prepared.case.name.clone()), ..plan })
-    }
+/// Draws the plan of a run. A search takes its scripts from `queue`.
+pub(super) fn plan(worker: &Worker<'_>, job: &RunJob, queue: Option<&Queue>) -> Result<Admitted<Plan>> {
+    let prepared = &worker.cases[job.case];
+    let base = &prepared.planner()?.base;
+    let plan = match prepared.search.as_ref().zip(queue) {
+        Some((search, queue)) => plan_of_search(worker, search, queue, &system_of(base), job.seed)?,
+        None => plan_among_sides(worker, job)?,
+    };
+    base.admit(Plan { case: Some(prepared.case.name.clone()), ..plan })
+}
 
-    /// The search does without the [omitted faults](omitted_faults) if it has any script that can.
-    fn plan_of_search(&self, search: &Search, queue: &Queue, system: &str, seed: u64) -> Result<Plan> {
-        let omitted =
-            omitted_faults(&self.journal.observations().saved, system, &self.journal.header.label, seed);
-        if !omitted.is_empty() {
-            let search = search.omitting(omitted);
-            let batch = search.next_batch(queue);
-            if !batch.visits.is_empty() {
-                return search.plan_batch(&batch, seed);
-            }
+/// The search does without the [omitted faults](omitted_faults) if it has any script that can.
+fn plan_of_search(
+    worker: &Worker<'_>,
+    search: &Search,
+    queue: &Queue,
+    system: &str,
+    seed: u64,
+) -> Result<Plan> {
+    let omitted =
+        omitted_faults(&worker.journal.observations().saved, system, &worker.journal.header.label, seed);
+    if !omitted.is_empty() {
+        let search = search.omitting(omitted);
+        let batch = search.next_batch(queue);
+        if !batch.visits.is_empty() {
+            return search.plan_batch(&batch, seed);
         }
-        search.plan_batch(&search.next_batch(queue), seed)
     }
+    search.plan_batch(&search.next_batch(queue), seed)
+}
 
-    /// Cases whose counters are compared get the same schedule, so that a difference comes from their
-    /// settings and not from different faults.
-    fn plan_among_sides(&self, job: &RunJob) -> Result<Plan> {
-        let prepared = &self.cases[job.case];
-        let retimed = self.retimed_planner(job)?;
-        let planner = retimed.as_ref().unwrap_or(prepared.planner()?);
+/// Cases whose counters are compared get the same schedule, so that a difference comes from their
+/// settings and not from different faults.
+fn plan_among_sides(worker: &Worker<'_>, job: &RunJob) -> Result<Plan> {
+    let prepared = &worker.cases[job.case];
+    let retimed = retimed_planner(worker, job)?;
+    let planner = retimed.as_ref().unwrap_or(prepared.planner()?);
 
-        let is_paired = |other: &&PreparedCase| match prepared.conduct.pairing {
-            Pairing::None => false,
-            Pairing::WithinSystem => other.case.spec.cluster.system == prepared.case.spec.cluster.system,
-            Pairing::Strict => true,
-        };
-        let paired = self.cases[self.cases_of(prepared.case.entry)].iter().filter(is_paired);
-        let sides: Vec<_> =
-            paired.flat_map(PreparedCase::planner).filter(|side| planner.has_same_faults(side)).collect();
+    let is_paired = |other: &&PreparedCase| match prepared.conduct.pairing {
+        Pairing::None => false,
+        Pairing::WithinSystem => other.case.spec.cluster.system == prepared.case.spec.cluster.system,
+        Pairing::Strict => true,
+    };
+    let paired = worker.cases[worker.cases_of(prepared.case.entry)].iter().filter(is_paired);
+    let sides: Vec<_> =
+        paired.flat_map(PreparedCase::planner).filter(|side| planner.has_same_faults(side)).collect();
 
-        let drawn = match self.entry(job.case).test().and_then(|test| test.control.as_ref()) {
-            Some(control) if job.is_control => planner.plan_control(control, job.seed)?,
-            _ => planner.plan_among(&sides, job.seed)?,
-        };
-        let mut plan = Plan { test: prepared.conduct.test.clone(), ..drawn };
-        self.entry(job.case).kind.questions().adjust(&mut plan);
-        Ok(plan)
+    let drawn = match worker.entry(job.case).test().and_then(|test| test.control.as_ref()) {
+        Some(control) if job.is_control => crate::plan::control::plan(planner, control, job.seed)?,
+        _ => planner.plan_among(&sides, job.seed, &prepared.conduct.purpose)?,
+    };
+    Ok(Plan { test: prepared.conduct.test.clone(), ..drawn })
+}
+
+/// The planner of a run that has [another timeout](Planner::with_timeout) than its case, if that is
+/// possible.
+fn retimed_planner(worker: &Worker<'_>, job: &RunJob) -> Result<Option<Planner>> {
+    let usual = worker.cases[job.case].planner()?;
+    let Some(mut planner) = usual.with_timeout(job.timeout) else { return Ok(None) };
+
+    // Without faults of its own, the trial needs no faulty disks, so one serves all tests.
+    let mut faultless = planner.clone();
+    faultless.source = FaultSource::NONE;
+    let Calibrated { calibration, failures, .. } =
+        worker.calibrator.lock().calibrate(&faultless, &[Trial::Stepping])?;
+    for ran in failures.iter().flatten() {
+        occurrences::observe(worker, job.case, ran, &Sought::default())?;
     }
-
-    /// The planner of a run that has [another timeout](Planner::with_timeout) than its case, if that is
-    /// possible.
-    fn retimed_planner(&self, job: &RunJob) -> Result<Option<Planner>> {
-        let usual = self.cases[job.case].planner()?;
-        let Some(mut planner) = usual.with_timeout(job.timeout) else { return Ok(None) };
-
-        // Without faults of its own, the trial needs no faulty disks, so one serves all tests.
-        let mut faultless = planner.clone();
-        faultless.source = FaultSource::NONE;
-        let Calibrated { calibration, failures, .. } =
-            self.calibrator.lock().calibrate(&faultless, &[Trial::Stepping])?;
-        for ran in failures.iter().flatten() {
-            self.observe(job.case, ran, &Sought::default())?;
-        }
-        // The description must not come to count where a measurement has replaced it.
-        let is_unmeasured = calibration.measured.is_none() && usual.base.measured().is_some();
-        if is_unmeasured || calibration.obstacle(Trial::Stepping).is_some() {
-            return Ok(None);
-        }
-        planner.calibrate(calibration)?;
-        Ok(Some(planner))
+    // The description must not come to count where a measurement has replaced it.
+    let is_unmeasured = calibration.measured.is_none() && usual.base.measured().is_some();
+    if is_unmeasured || calibration.obstacle(Trial::Stepping).is_some() {
+        return Ok(None);
     }
+    planner.calibrate(calibration)?;
+    Ok(Some(planner))
 }
 
 /// Returns the faults that the run of a search with this seed does without. In a drawn half of the runs,

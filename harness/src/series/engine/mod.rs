@@ -28,9 +28,15 @@ use std::time::{Duration, Instant};
 
 use checkers::Finding;
 use evidence::text::count;
+pub(crate) use options::{NightlyOptions, SeriesOptions};
+pub(crate) use policy::{Policy, SINGLE};
+use prepare::{PreparedCase, mistakes, require_a_system};
+use runner::SeriesRunner;
 use systems::checkout::CodeVersion;
 use systems::error::{Error, ErrorOrigin, Result};
 use systems::program::sha256;
+use triage::Triage;
+use worker::{RunJob, Worker, without_prefix};
 
 use crate::plan::{Calibration, Timeout};
 use crate::report::{print_labelled, print_progress};
@@ -40,15 +46,9 @@ use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::{Coverage, Queue};
 use crate::series::journal::missing_faults::MissingFaults;
 use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
-use crate::series::kinds::{Pairing, PromiseResult, Readiness, promises};
-use crate::series::suite::{Entry, Suite};
+use crate::series::kinds::{Pairing, PromiseResult, Readiness, promises, verdict};
+use crate::series::suite::{Entry, Suite, selection};
 use crate::spec::faults::machine;
-pub(crate) use options::{NightlyOptions, SeriesOptions};
-pub(crate) use policy::{Policy, SINGLE};
-use prepare::{PreparedCase, mistakes, require_a_system};
-use runner::SeriesRunner;
-use triage::Triage;
-use worker::{RunJob, Worker, without_prefix};
 
 /// The default time budget, which applies if some suite entry has no number of runs.
 const BUDGET: Duration = Duration::from_secs(3600);
@@ -134,7 +134,7 @@ impl<'a> Series<'a> {
             systems: cases.iter().filter_map(PreparedCase::system_name).collect(),
             saved: self.suite.saved.clone(),
             command: self.suite.command.clone(),
-            selection: self.suite.selection()?,
+            selection: selection::of(self.suite)?,
         };
         let budget = self.budget();
         let (journal, done) = SeriesJournal::open(&self.directory, header, budget, self.policy.inheritance)?;
@@ -184,7 +184,7 @@ impl Attempt<'_, '_> {
         }
         // An earlier attempt may have been killed in the middle of runs that had already recorded a
         // violation.
-        worker.collect_interrupted(true)?;
+        killed::collect_interrupted(&worker, true)?;
         journal.note_replaced_as_checked()?;
 
         print_progress(&format!(
@@ -197,10 +197,10 @@ impl Attempt<'_, '_> {
 
         // The end of the budget stops runs early, and so does shrinking. Those may have recorded failures
         // too.
-        worker.collect_interrupted(is_interrupted())?;
+        killed::collect_interrupted(&worker, is_interrupted())?;
         triage.shrink_open()?;
-        worker.collect_interrupted(is_interrupted())?;
-        worker.remove_explained_runs();
+        killed::collect_interrupted(&worker, is_interrupted())?;
+        shared::remove_explained_runs(&worker);
         end.is_interrupted |= is_interrupted();
         Ok(Some(SeriesEnd { errors, has_usage_error, ..end }))
     }
@@ -271,7 +271,7 @@ pub(crate) fn possible_promises(
         }
         let entry = &suite.entries[case.entry];
         let skipped = entry.kind.questions().can_run_calibrated(entry, &case, &mut readiness, true);
-        tests.extend(entry.test().map(|test| (case, test.results_at_best(&skipped))));
+        tests.extend(entry.test().map(|test| (case, verdict::results_at_best(test, &skipped))));
     }
     let tests: Vec<_> = tests.iter().map(|(case, rules)| (case, rules.clone())).collect();
     Ok(promises(&tests, &[], &|_| None))

@@ -33,7 +33,8 @@ pub(crate) struct Policy {
     pub shrink_time: Duration,
     /// Whether each new failure is replayed once, to see whether it repeats exactly.
     pub checks_exactness: bool,
-    /// Whether it replays earlier failures. A shard then needs the plans of all tests, and not only its own.
+    /// Whether the series replays earlier failures. A shard then needs the plans of all tests, and not only
+    /// its own.
     pub replays_failures: bool,
 }
 

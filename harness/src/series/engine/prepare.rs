@@ -166,7 +166,7 @@ impl PreparedCase {
     /// options, because it chooses no fault that the machine lacks.
     fn try_plan(&mut self, seed: u64) {
         if let Readiness::Ready(planner) = &self.readiness
-            && let Err(error) = planner.plan(seed).and_then(|plan| plan.check_machine())
+            && let Err(error) = planner.plan(seed).and_then(|plan| crate::plan::machine::check(&plan))
         {
             self.readiness = Readiness::Refused(error);
             self.programs = Programs::default();
@@ -183,7 +183,7 @@ impl PreparedCase {
         Some((self.case.name.clone(), skip.to_string()))
     }
 
-    /// For a test, its value of `--system`, and the name of that system.
+    /// For a test, the value of `--system` and the name of that system.
     pub(crate) fn system_name(&self) -> Option<(String, String)> {
         let (system, _) = self.case.spec.cluster.system().ok().filter(|_| self.conduct.test.is_some())?;
         Some((self.case.system().cluster.system?, system.name.to_string()))

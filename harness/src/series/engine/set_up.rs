@@ -11,7 +11,7 @@ use evidence::history::RunStage;
 use systems::error::{Error, ErrorOrigin, Result};
 
 use crate::plan::consent::Admitted;
-use crate::plan::{Planner, Trial};
+use crate::plan::{Planner, Trial, trials};
 use crate::results::evidence::read_plan_and_history;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, is_interrupted};
@@ -79,8 +79,8 @@ pub(crate) fn boot(
     calibrator: &Calibrator<'_>,
 ) -> Result<FirstBoot> {
     // Take the calibration run that the case needs anyway.
-    let is_stepped =
-        (planner.base.stepped || wants_stepping) && planner.trial(Trial::Stepping, Mode::Stepped).is_ok();
+    let is_stepped = (planner.base.stepped || wants_stepping)
+        && trials::plan(planner, Trial::Stepping, Mode::Stepped).is_ok();
     let trial = if is_stepped { Trial::Stepping } else { Trial::RealTime };
 
     let calibrated = calibrator.calibrate(planner, &[trial])?;

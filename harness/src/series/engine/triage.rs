@@ -17,13 +17,15 @@ use systems::error::{Error, Result};
 
 use super::prepare::PreparedCase;
 use super::worker::{TRIAGE_RUNS, Worker};
+use super::{killed, occurrences};
 use crate::failures::{Failure, Occurrence, Regression, Reproduction, RunPurpose, Signature, State};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, SHARED_TEST};
+use crate::plan::recorded::with_system;
+use crate::plan::{Plan, SHARED_TEST, settings};
 use crate::report::print_progress;
 use crate::reproduce::failure::{RunOccurrence, history_digest};
-use crate::reproduce::local::{calibrated_here, with_system};
+use crate::reproduce::local::calibrated_here;
 use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Sought, neighbours, nth_replay, real_time_control,
 };
@@ -204,7 +206,7 @@ impl<'a> Triage<'a> {
                 own.cluster != wanted.cluster,
                 conduct.test.as_deref() != test.as_deref().map(|test| test.trim_start_matches(SHARED_TEST)),
                 own.other_version != wanted.other_version,
-                programs.fixed_settings(&case.spec) != signature.settings,
+                settings::fixed(programs, &case.spec) != signature.settings,
                 case.expect.leniency(),
             )
         };
@@ -323,7 +325,7 @@ impl<'a> Triage<'a> {
         } else {
             self.spend(|| self.worker.runner().run_until(&plan, &|| self.left().is_zero()))?
         };
-        let ran = ran.map(|ran| ran.or_else(|| self.worker.failure_of_killed(&plan)));
+        let ran = ran.map(|ran| ran.or_else(|| killed::failure_of_killed(self.worker, &plan)));
         let Some(ran) = ran.transpose() else { return Ok(()) };
 
         if is_interrupted() {
@@ -334,7 +336,7 @@ impl<'a> Triage<'a> {
 
         match ran {
             Ok(ran) => {
-                let needs_run = self.worker.observe(subject.case, &ran, &subject.sought)?;
+                let needs_run = occurrences::observe(self.worker, subject.case, &ran, &subject.sought)?;
                 // The report names the run of a replay that has not passed.
                 let is_valid =
                     matches!(replay.outcome, ReplayOutcome::Passed | ReplayOutcome::AbsentInOtherMode);
@@ -343,7 +345,14 @@ impl<'a> Triage<'a> {
                 }
             }
             Err(error) => {
-                self.worker.observe_error(subject.case, &error, &plan, RunPurpose::Other, &subject.sought)?;
+                occurrences::observe_error(
+                    self.worker,
+                    subject.case,
+                    &error,
+                    &plan,
+                    RunPurpose::Other,
+                    &subject.sought,
+                )?;
             }
         }
 
@@ -415,7 +424,7 @@ impl<'a> Triage<'a> {
         if exactness.divergence.is_none() && exactness.until.is_none() {
             ran.run.remove()?;
         } else {
-            self.worker.observe(case, &ran, &Sought::default())?;
+            occurrences::observe(self.worker, case, &ran, &Sought::default())?;
         }
         Ok(format!("its replay is {}", crate::report::replay::summary(&exactness)))
     }
@@ -521,7 +530,8 @@ impl<'a> Triage<'a> {
         let Some(failure) = RunOccurrence::find(&run, symptom)? else { return Ok(None) };
         let plan = self.admit(case, &failure.plan)?;
         let fitting = cores() as f64 / cases[case].processors(&plan).max(1.0);
-        let observe = |ran: &RunResult| self.worker.observe(case, ran, &Sought::default()).map(drop);
+        let observe =
+            |ran: &RunResult| occurrences::observe(self.worker, case, ran, &Sought::default()).map(drop);
         print_progress(&format!("shrinking {}", open.title()));
         let shrinking = ShrinkOptions {
             failure: &failure,

@@ -1,7 +1,8 @@
 //! Performs one run of a case, turns it into a line of the journal, and decides whether its directory stays.
 //!
-//! The [`Worker`] has further parts: `draw` plans a run, `count` compares it with the expectation of its
-//! case, `occurrences` journals its failures, and `killed` does that for runs without a verdict.
+//! Other modules do parts of that work for the [`Worker`]: `draw` plans a run, `count` compares it with the
+//! expectation of its case, `occurrences` journals its failures, and `killed` does that for runs without a
+//! verdict.
 //!
 //! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur.
 //! Occurrences are journaled before their run counts as finished, and the directories of killed runs are
@@ -22,6 +23,7 @@ use super::occurrences::survives_early_end;
 use super::options::SeriesOptions;
 use super::policy::Policy;
 use super::prepare::PreparedCase;
+use super::{count, killed, occurrences};
 use crate::failures::RunPurpose;
 use crate::os::is_disk_full;
 use crate::plan::consent::Admitted;
@@ -49,7 +51,7 @@ pub(crate) struct RunJob {
     pub number: Option<u64>,
     pub seed: u64,
     pub timeout: Timeout,
-    /// Whether it is a run of the control of a test.
+    /// Whether the run is the control of a test.
     pub is_control: bool,
     /// For a replay, the index of its subject and its number.
     pub replay: Option<(usize, u32)>,
@@ -131,33 +133,50 @@ impl<'a> Worker<'a> {
         plan: Result<Admitted<Plan>>,
         is_over: &dyn Fn() -> bool,
     ) -> Result<RunEntry> {
-        let prepared = &self.cases[job.case];
-        let mut runner = child::Runner { name: prepared.case.name.clone(), ..self.runner() };
-        let expect = &prepared.case.expect;
-        if let Some(test) = self.entry(job.case).test().filter(|_| job.is_control) {
-            // A control goes on until the checker of its test has seen the harm, whichever checker is first.
-            runner.until = Some(Until::Planted { kinds: test.rules[0].checks.clone() });
-        } else if let Some(plan) = plan.as_ref().ok().filter(|_| !prepared.conduct.is_measured) {
-            // Counters are comparable only if all runs are complete.
-            runner.keep_going = !expect.allows_all();
-            runner.until = runner.keep_going.then(|| self.unexpected(job.case, plan));
-        }
-
         let began = Instant::now();
-        let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
-        let ran = plan.and_then(|plan| {
-            let ran = runner.run_until(&plan, is_over)?.or_else(|| self.failure_of_killed(&plan));
-            Ok(ran.filter(|ran| job.is_control || !self.discards_for_timers(&plan, ran)))
-        });
+        let goals = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
+        let ran = plan.and_then(|plan| self.run(job, &plan, is_over));
         let mut record = self.record(job, ran)?;
         record.tally.seconds = began.elapsed().as_secs_f64();
 
-        // The run has failed before its first script. Count its scripts as attempted, or the search would
-        // choose them forever.
+        // If the run has failed before its first script, count its scripts as attempted. Otherwise the search
+        // would choose them forever.
         if record.tally.search.is_empty() && record.tally.cut_short == 0 {
-            record.tally.search = Coverage::from_prevented(&planned);
+            record.tally.search = Coverage::from_prevented(&goals);
         }
         Ok(record)
+    }
+
+    /// Returns `None` if the run was stopped before it had a verdict, or if its verdict does not count.
+    fn run(
+        &self,
+        job: &RunJob,
+        plan: &Admitted<Plan>,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Option<child::RunResult>> {
+        let ended = self.runner_of(job, plan).run_until(plan, is_over)?;
+        let Some(ran) = ended.or_else(|| killed::failure_of_killed(self, plan)) else { return Ok(None) };
+
+        // The slow clock of a control must not be mistaken for outdated timers.
+        let is_discarded = !job.is_control && self.discards_for_timers(plan, &ran);
+        Ok((!is_discarded).then_some(ran))
+    }
+
+    /// Returns a runner that knows which violations end the run of a job.
+    fn runner_of(&self, job: &RunJob, plan: &Plan) -> child::Runner {
+        let PreparedCase { case, conduct, .. } = &self.cases[job.case];
+        let complete = child::Runner { name: case.name.clone(), ..self.runner() };
+        match self.entry(job.case).test() {
+            // A control goes on until the checker of its test has seen the harm, whichever checker is first.
+            Some(test) if job.is_control => child::Runner {
+                until: Some(Until::Planted { kinds: test.rules[0].checks.clone() }),
+                ..complete
+            },
+            // Counters are comparable only if all runs are complete.
+            _ if conduct.is_measured => complete,
+            _ if case.expect.allows_all() => child::Runner { keep_going: false, until: None, ..complete },
+            _ => child::Runner { until: Some(self.unexpected(job.case, plan)), ..complete },
+        }
     }
 
     /// Removes a run whose violations are due to outdated timers. The series then starts over with new ones.
@@ -200,7 +219,8 @@ impl<'a> Worker<'a> {
             Some(Err(error)) if job.is_control => {
                 record.tally.errors.insert(format!("its control, seed {seed}: {}", without_prefix(&error)));
                 if let Some(base) = self.cases[case].config() {
-                    self.observe_error(
+                    occurrences::observe_error(
+                        self,
                         case,
                         &Error { run: None, ..error },
                         base,
@@ -213,7 +233,7 @@ impl<'a> Worker<'a> {
                 let text = format!("seed {seed}: {}", without_prefix(&error));
                 record.tally.errors.insert(text);
                 if let Some(base) = self.cases[case].config() {
-                    self.observe_error(case, &error, base, source, &Sought::default())?;
+                    occurrences::observe_error(self, case, &error, base, source, &Sought::default())?;
                 }
                 if self.policy.errors_are_failures {
                     record.tally.add(Tally { runs: 1, unknown: 1, inconclusive: 1, ..Tally::default() });
@@ -263,12 +283,18 @@ impl<'a> Worker<'a> {
 
         let evidence = &read_evidence(&run)?.0;
         let judged = FinishedRun { plan, evidence, found: &found, run: &run, is_cut_short };
-        let mut tally = self.tally(record.case, &judged);
+        let mut tally = count::tally(self, record.case, &judged);
         // Journal the occurrences now. After an interruption the run is repeated, but its failure may not
         // recur.
         tally.failures.retain(|group| !is_cut_short || survives_early_end(group));
-        let has_needed_failure =
-            self.observe_groups(record.case, &tally.failures, &judged, source, &Sought::default())?;
+        let has_needed_failure = occurrences::observe_groups(
+            self,
+            record.case,
+            &tally.failures,
+            &judged,
+            source,
+            &Sought::default(),
+        )?;
 
         if is_cut_short && !has_failure {
             // The run is unknown only because it was stopped. Its scripts stay due.

@@ -32,11 +32,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use format::{Baselines, migrate_header, migrate_skips};
+pub(crate) use header::{SeriesHeader, first_seed};
+use missing_faults::MissingFaults;
+use observations::{Observation, Observations};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+pub(crate) use shard::Shard;
 use systems::error::{Error, ErrorOrigin, Result};
 use systems::names::is_plain_name;
+use tally::Tally;
 
 use crate::failures::Occurrence;
 use crate::formats::{self, Number};
@@ -46,12 +52,6 @@ use crate::results::locate;
 use crate::results::run_dir::fresh_directory;
 use crate::search::Grid;
 use crate::series::suite::cases;
-use format::{Baselines, migrate_header, migrate_skips};
-pub(crate) use header::{SeriesHeader, first_seed};
-use missing_faults::MissingFaults;
-use observations::{Observation, Observations};
-pub(crate) use shard::Shard;
-use tally::Tally;
 
 pub(crate) const FILE: &str = locate::JOURNAL;
 
@@ -330,19 +330,32 @@ impl SeriesJournal {
 
     /// The names of the cases that have failed alone in the latest other series of this suite.
     pub(crate) fn failed_before(&self) -> BTreeSet<String> {
-        let of_suite = self.directory.parent().map(Path::to_owned).into_iter().flat_map(locate::folders);
-        let others = of_suite.chain(locate::folders(self.directory.with_file_name(REPLACED)));
-        let written = |other: PathBuf| Some((fs::metadata(other.join(FILE)).ok()?.modified().ok()?, other));
-        let latest = others.filter(|other| *other != self.directory).filter_map(written).max();
-
-        let lines = latest.and_then(|(_, other)| read(&other).ok()).map(|(_, lines, _)| lines);
-        let case = |line| match line {
-            JournalLine::Failures(Observation::Occurred(occurrence)) if !occurrence.is_shared => {
-                Some(occurrence.case)
-            }
-            _ => None,
+        let Some(Ok((_, lines, _))) = self.previous_series().map(|previous| read(&previous)) else {
+            return BTreeSet::new();
         };
-        lines.into_iter().flatten().filter_map(case).collect()
+        let mut cases = BTreeSet::new();
+        for line in lines {
+            if let JournalLine::Failures(Observation::Occurred(occurrence)) = line
+                && !occurrence.is_shared
+            {
+                cases.insert(occurrence.case);
+            }
+        }
+        cases
+    }
+
+    /// The directory of the other series of this suite whose journal was written last.
+    fn previous_series(&self) -> Option<PathBuf> {
+        let of_suite = locate::folders(self.directory.parent()?.to_owned());
+        let replaced = locate::folders(self.directory.with_file_name(REPLACED));
+
+        let mut written = Vec::new();
+        for other in of_suite.chain(replaced).filter(|other| *other != self.directory) {
+            if let Ok(modified) = fs::metadata(other.join(FILE)).and_then(|journal| journal.modified()) {
+                written.push((modified, other));
+            }
+        }
+        written.into_iter().max().map(|(_, latest)| latest)
     }
 
     pub(crate) fn observations(&self) -> MutexGuard<'_, Observations> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::encode::digest;
-use crate::failures::{self, Failure, FaultNames, Occurrence, Regression, Repetition, Saved};
+use crate::failures::{self, Failure, FaultNames, Occurrence, Regression, Repetition, Saved, shared};
 use crate::reproduce::replay::{Replay, Replays};
 
 /// A line of the journal about failures.
@@ -103,7 +103,7 @@ impl Observations {
     pub(crate) fn unsettled(&self, tonight: &str) -> Vec<Occurrence> {
         let all = || self.earlier.values().chain(self.new.values());
         let shared = all().filter(|occurrence| !occurrence.awaits.is_empty() && !occurrence.is_explained);
-        shared.map(|occurrence| occurrence.beside(all(), &self.saved, tonight)).collect()
+        shared.map(|occurrence| shared::remainder(occurrence, all(), &self.saved, tonight)).collect()
     }
 
     /// Makes final what the lone runs have shown about shared ones, so that no later run can explain them.

@@ -72,7 +72,7 @@ pub(crate) struct Attempt {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ControlTally {
     pub runs: u64,
-    /// What they have shown about the first rule of the test.
+    /// What the runs have shown about the first rule of the test.
     pub outcome: Option<ControlOutcome>,
     /// The statements of the other rules whose checks have reported the planted bug.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

@@ -6,11 +6,10 @@ use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Pairing, Priority,
     Progress, Questions,
 };
-use crate::plan::Plan;
+use crate::plan::Purpose;
 use crate::series::journal::Shard;
 use crate::series::journal::tally::Tally;
 use crate::series::suite::{Entry, Expectation};
-use crate::spec::left_out::Omitted;
 
 impl Questions for Expectation {
     fn conduct(&self, entry: &Entry) -> Conduct {
@@ -18,17 +17,8 @@ impl Questions for Expectation {
         let priority = if entry.is_self_test() { Priority::OneRunFirst } else { Priority::Ordinary };
         let is_measured = self.has_medians();
         let pairing = if is_measured { Pairing::WithinSystem } else { Pairing::None };
-        Conduct { priority, pairing, is_measured, keeps_runs: is_measured, ..Conduct::default() }
-    }
-
-    fn adjust(&self, plan: &mut Plan) {
-        // The limits on counters assume Raft.
-        if self.faults_only {
-            for bound in plan.expectations.bounds.drain(..) {
-                let reason = "the entry uses only the faults of its scenario";
-                plan.left_out.add(Omitted::Bound, &bound.counter, reason);
-            }
-        }
+        let purpose = if self.faults_only { Purpose::FaultsOnly } else { Purpose::Ordinary };
+        Conduct { priority, purpose, pairing, is_measured, keeps_runs: is_measured, ..Conduct::default() }
     }
 
     fn need(&self, runs: &EntryRuns<'_>, side: usize, _: &Progress<'_>) -> Need {

@@ -18,11 +18,19 @@ mod test;
 
 use std::collections::BTreeMap;
 
+pub(crate) use comparison::{CounterRow, DECISIVE, PairCounts};
 use evidence::Evidence;
+pub(crate) use medians::{MEDIANS, interval};
+pub(crate) use outcome::CaseOutcome;
 use serde::Serialize;
+pub(crate) use skip::Skip;
 use systems::error::Error;
+pub(crate) use test::{
+    CheckedRun, PromiseResult, PromiseState, PromiseTest, RuleResult, complete_samples, control, judge_parts,
+    promises, test_evidence, verdict,
+};
 
-use crate::plan::{Plan, Planner, Timeout};
+use crate::plan::{Plan, Planner, Purpose, Timeout};
 use crate::report::series::{Section, Table};
 use crate::results::findings::SavedFindings;
 use crate::results::run_dir::RunDir;
@@ -31,13 +39,6 @@ use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::TestResults;
 use crate::series::suite::{Case, Entry, Kind};
 use crate::spec::RunSpec;
-pub(crate) use comparison::{CounterRow, DECISIVE, PairCounts};
-pub(crate) use medians::{MEDIANS, interval};
-pub(crate) use outcome::CaseOutcome;
-pub(crate) use skip::Skip;
-pub(crate) use test::{
-    CheckedRun, PromiseResult, PromiseState, PromiseTest, RuleResult, complete_samples, judge_parts, promises,
-};
 
 impl Kind {
     pub(crate) fn questions(&self) -> &dyn Questions {
@@ -53,7 +54,7 @@ impl Kind {
 pub(crate) trait Questions {
     // 1. Can I run, and how?
 
-    /// How the engine performs its runs.
+    /// How the engine performs the runs of an entry.
     fn conduct(&self, entry: &Entry) -> Conduct;
 
     /// Returns the options from which the runs of a case are planned, or why it gets none. No program has run
@@ -67,9 +68,6 @@ pub(crate) trait Questions {
     fn can_run_calibrated(&self, _: &Entry, _: &Case, _: &mut Readiness, _is_night: bool) -> TestResults {
         TestResults::new()
     }
-
-    /// Completes the plan of a run.
-    fn adjust(&self, plan: &mut Plan);
 
     // 2. Do I need another run?
 
@@ -95,35 +93,38 @@ pub(crate) trait Questions {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conduct {
     pub priority: Priority,
-    /// The name of the test in its records.
+    /// What the plans of the runs expect.
+    pub purpose: Purpose,
+    /// The name that the test has in records.
     pub test: Option<String>,
-    /// Whether it is worth a report even if none of the series' cases can run.
+    /// Whether the entry is worth a report even if none of the series' cases can run.
     pub reports_skips: bool,
-    /// Whether an option that its system refuses only disables it. Otherwise that is the user's mistake.
+    /// True if an option that the system refuses only disables the case. Otherwise the option is the user's
+    /// mistake.
     pub tolerates_refusal: bool,
     /// Whether the timers are measured even if the user has chosen stepped time.
     pub measures_timers: bool,
-    /// Whether kills may replace its power losses on a machine without faulty disks.
+    /// Whether kills may replace power losses on a machine without faulty disks.
     pub allows_kills: bool,
-    /// Whether its first run usually decides it, so that the others are retries or controls. Each of those
-    /// waits for the run before it, and stays in its shard.
+    /// True if the first run usually decides a case, so that the others are retries or controls. Each of
+    /// these waits for the previous run, and stays in the same shard.
     pub retries: bool,
-    /// Whether its first run may be a part of one with other such cases.
+    /// True if the first run of a case may share a cluster with those of other such cases.
     pub shares_cluster: bool,
     pub pairing: Pairing,
-    /// Whether its counters matter. Each run then lasts until its time limit, and no run starts beside it
-    /// without a reservation.
+    /// Whether the counters of the runs matter. Each run then lasts until its time limit, and no run starts
+    /// beside it without a reservation.
     pub is_measured: bool,
-    /// Whether the report needs the directories of its valid runs.
+    /// Whether the report needs the directories of valid runs.
     pub keeps_runs: bool,
 }
 
 /// What proves the most in the least time runs first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
-    /// Its first run precedes all others. Its further runs are ordinary.
+    /// The first run of the case precedes all others. Further runs are ordinary.
     OneRunFirst,
-    /// Its runs precede the ordinary ones, shrinking, and optional replays.
+    /// The runs of the case precede the ordinary ones, shrinking, and optional replays.
     High,
     #[default]
     Ordinary,
@@ -144,13 +145,13 @@ pub(crate) enum Pairing {
 /// Whether a case can run.
 pub(crate) enum Readiness {
     Ready(Box<Planner>),
-    /// It does not apply to its system or its options.
+    /// The case does not apply to its system or its options.
     Skipped(Skip),
-    /// The planner refuses it, for example because the machine lacks a fault.
+    /// The planner refuses the case, for example because the machine lacks a fault.
     Refused(Error),
     /// No case of its system can run, because of this mistake in the set-up.
     Broken(Error),
-    /// All its runs belong to another shard, so it was not planned.
+    /// All runs of the case belong to another shard, so the case was not planned.
     Elsewhere,
 }
 
@@ -182,9 +183,9 @@ pub(crate) struct Progress<'a> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Need {
     pub next_run: NextRun,
-    /// The runs that it gets beyond the `runs` of its entry.
+    /// The runs that the case gets beyond the `runs` of its entry.
     pub extra_runs: u64,
-    /// The election timeout of its next run.
+    /// The election timeout of the case's next run.
     pub timeout: Timeout,
     /// The seed of that run, if it is one of a control.
     pub control_seed: Option<u64>,
@@ -209,7 +210,7 @@ pub(crate) struct JudgedRun<'a> {
     pub found: &'a SavedFindings,
     pub run: &'a RunDir,
     pub counters: &'a BTreeMap<String, f64>,
-    /// How its election timeout compares to that of its case.
+    /// How the run's election timeout compares to the usual one of the case.
     pub timeout: Timeout,
 }
 
@@ -218,7 +219,7 @@ pub(crate) struct JudgedRun<'a> {
 pub(crate) struct EntryReport {
     /// One for each case, or none at all.
     pub cases: Vec<CaseReport>,
-    /// Its result in one sentence, which is the headline if the suite has no other entry.
+    /// The entry's result in one sentence, which is the headline if the suite has no other entry.
     pub answer: Option<String>,
     /// A caveat about that answer.
     pub note: Option<&'static str>,
@@ -231,7 +232,7 @@ pub(crate) struct EntryReport {
     pub leads_with_cases: bool,
     /// Whether the page draws the typical run of each case.
     pub has_timelines: bool,
-    /// Whether it asks a question of its own, to which the untested faults and promises do not matter.
+    /// Whether the entry asks a question of its own, to which the untested faults and promises do not matter.
     pub hides_gaps: bool,
     /// The statistics for `summary.json`.
     pub rows: Option<Vec<CounterRow>>,
@@ -241,12 +242,12 @@ pub(crate) struct EntryReport {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct CaseReport {
     pub pairs: Option<PairCounts>,
-    /// The rules of its test. Empty if another shard performs that.
+    /// The rules of the case's test. Empty if another shard performs the test.
     pub tests: Vec<RuleResult>,
     /// The seed of the run that stands for the others.
     #[serde(skip)]
     pub typical: Option<u64>,
-    /// Whether its inconclusive runs are normal, and so no part of a night's noise.
+    /// Whether inconclusive runs are normal for the case, and so no part of a night's noise.
     #[serde(skip)]
     pub is_exempt_from_noise: bool,
 }

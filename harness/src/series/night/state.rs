@@ -56,7 +56,8 @@ pub(crate) struct Night {
     pub passes: BTreeMap<String, u32>,
     /// The faults that all its machines could inject.
     pub faults: FaultNames,
-    /// Whether it has tested each promise that applies, by the name of the system and that of the promise.
+    /// For each promise that applies, whether the night has tested it. The key has the names of the system
+    /// and the promise.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub promises: BTreeMap<String, bool>,
     /// What each case that is a search has covered.
@@ -169,7 +170,7 @@ impl NightlyState {
         !self.losses.is_empty()
     }
 
-    /// Adds its failures to those of a series, whose shards on other machines may have lacked them.
+    /// Adds the open failures to those of a series, whose shards on other machines may have lacked them.
     pub(crate) fn add_to(&self, observations: &mut Observations, tonight: &str) {
         for occurrence in self.occurrences.values().chain(&self.recovered) {
             observations.add(Observation::Earlier(occurrence.clone().into()));

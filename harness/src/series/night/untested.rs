@@ -1,6 +1,7 @@
 //! Turns a promise that a night could not test into an open unknown result, which a commit can accept.
 //!
-//! Each night derives these anew from all its shards, so one vanishes as soon as its promise is tested again.
+//! Each night derives these anew from all its shards, so such a result vanishes as soon as its promise is
+//! tested again.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::series::kinds::{PromiseResult, PromiseState, PromiseTest};
 
 /// A promise whose tests are not staged may have been tested in one of this number of nights before.
 const RECENT_NIGHTS: usize = 2;
-/// With this number of seeds, it is no bad luck.
+/// A test that this number of seeds have not staged has not merely been unlucky.
 const SEEDS_MIN: u64 = 3;
 
 /// The key of a promise in the summary of a night, which is also the ID of its occurrence.
@@ -20,8 +21,8 @@ pub(crate) fn key(header: &SeriesHeader, promise: &PromiseResult) -> String {
     format!("{} {}", header.system_name(&promise.system), promise.name)
 }
 
-/// Returns the occurrence for a promise, if it was not tested and no unlucky seed can be the reason. No
-/// commit that has `closed` a failure has tested a promise by that.
+/// Returns the occurrence for a promise, if it was not tested and no unlucky seed can be the reason. The
+/// commits that have `closed` failures do not close this occurrence, because a commit tests nothing.
 pub(crate) fn occurrence(
     header: &SeriesHeader,
     promise: &PromiseResult,
@@ -32,6 +33,7 @@ pub(crate) fn occurrence(
     // An open violation of the promise makes the night red already, and says more.
     let is_untested = promise.state_by_tests == PromiseState::NotTested && !promise.has_open_failure;
     let PromiseTest { case, row: test, .. } = promise.obstacle().filter(|_| is_untested)?;
+
     let id = key(header, promise);
     let recent: Vec<_> =
         earlier.iter().rev().take(RECENT_NIGHTS).filter_map(|night| night.promises.get(&id)).collect();
@@ -41,9 +43,12 @@ pub(crate) fn occurrence(
         TestState::Skipped => true,
         _ if test.is_powerless => true,
         TestState::NotStaged => !recent.contains(&&true) && !may_be_unlucky,
-        // The end of the budget or an error has kept it from running, and fails the night by itself.
+        // The end of the budget or an error has kept the test from running, and fails the night by itself.
         _ => false,
     };
+    if !is_open {
+        return None;
+    }
 
     let violation = SavedViolation {
         symptom: SymptomKey::untested_promise(&promise.name),
@@ -53,7 +58,7 @@ pub(crate) fn occurrence(
         summary: format!("{case}: {}", test.result.reason),
         ..SavedViolation::default()
     };
-    is_open.then(|| Occurrence {
+    Some(Occurrence {
         history: id.clone(),
         id,
         system: header.system_name(&promise.system).to_owned(),

@@ -38,7 +38,7 @@ use crate::series::journal::test_result::TestState;
 use crate::series::journal::{SeriesHeader, Shard};
 use crate::series::kinds::{
     CaseOutcome, CaseReport, CounterRow, EntryReport, EntryRuns, PromiseResult, PromiseState, RuleResult,
-    promises,
+    promises, verdict,
 };
 use crate::series::night::books::{Books, hits};
 use crate::series::night::{self, NightlyState};
@@ -91,7 +91,8 @@ pub(crate) struct SeriesSummary {
     /// What the kind of each entry reports about it.
     #[serde(skip)]
     pub entry_reports: Vec<EntryReport>,
-    /// What its tests have shown. A single shard has only some of them, and so has none.
+    /// What the tests have shown about each promise. Empty for a single shard, which has only some of the
+    /// tests.
     pub promises: Vec<PromiseResult>,
     #[serde(serialize_with = "without_logs")]
     pub failures: Vec<Failure>,
@@ -291,18 +292,21 @@ impl SeriesSummary {
     /// The promises that keep a suite from passing: those that were not tested, and those that do not apply
     /// although the suite exists for them. In a night, the untested ones are among the failures instead.
     pub(crate) fn promise_gaps(&self) -> impl Iterator<Item = &PromiseResult> {
-        let is_of_pre_vote = |result: &PromiseResult| result.promise.is_some_and(Promise::is_of_pre_vote);
-        let has_tested_its_like = move |one: &PromiseResult| {
-            let mut tested =
-                self.promises.iter().filter(|other| other.system == one.system && other.is_tested());
-            tested.any(|other| is_of_pre_vote(other) || !is_of_pre_vote(one))
-        };
-        self.promises.iter().filter(move |promise| match promise.state {
+        self.promises.iter().filter(|promise| match promise.state {
             _ if self.header.is_night() => false,
             PromiseState::NotTested => true,
-            PromiseState::NotApplicable => !has_tested_its_like(promise),
+            PromiseState::NotApplicable => !self.has_tested_one_like(promise),
             PromiseState::Held | PromiseState::Broken => false,
         })
+    }
+
+    /// Whether another promise of the same system was tested. For a promise about PreVote, only another such
+    /// promise counts.
+    fn has_tested_one_like(&self, promise: &PromiseResult) -> bool {
+        let is_of_pre_vote = |result: &PromiseResult| result.promise.is_some_and(Promise::is_of_pre_vote);
+        let mut tested =
+            self.promises.iter().filter(|other| other.system == promise.system && other.is_tested());
+        tested.any(|other| is_of_pre_vote(other) || !is_of_pre_vote(promise))
     }
 
     /// Returns the number of a night's inconclusive runs, and that of all.
@@ -334,21 +338,25 @@ impl SeriesSummary {
 /// Which test meets the violation of a shared run depends on the shards. So that counts against no promise
 /// but the one that it contradicts, and fails only a test that has no promise.
 fn fail_tests(header: &SeriesHeader, cases: &[Case], tallies: &mut [Tally], failures: &[Failure]) {
-    for (case, tally) in cases.iter().zip(tallies).filter(|(_, tally)| !tally.has_failed_test()) {
+    for (case, tally) in cases.iter().zip(tallies) {
         let Some(test) = header.entries[case.entry].test() else { continue };
-        let mut own =
-            failures.iter().flat_map(|failure| &failure.new).filter(|own| own.is_of_test_in(&case.name));
-        let counts = |own: &&Occurrence| {
+        if tally.has_failed_test() {
+            continue;
+        }
+
+        for occurrence in failures.iter().flat_map(|failure| &failure.new) {
             // A night replays the open failure of a test that is not selected in some other case.
-            let is_same_test =
-                own.test().is_some_and(|name| name.trim_start_matches(SHARED_TEST) == test.test);
-            is_same_test
-                && own.verdict() == Verdict::Invalid
-                && !(own.is_shared && test.rules[0].promise.is_some())
-        };
-        if let Some(own) = own.find(counts) {
-            let failed = TestState::Failed.because(&own.lead().title);
-            tally.test_results.extend(test.rules.iter().map(|rule| (rule.statement.clone(), failed.clone())));
+            let name = occurrence.test().map(|name| name.trim_start_matches(SHARED_TEST));
+            let is_own = occurrence.is_of_test_in(&case.name) && name == Some(&test.test);
+            let is_left_to_promise = occurrence.is_shared && test.rules[0].promise.is_some();
+            if is_own && !is_left_to_promise && occurrence.verdict() == Verdict::Invalid {
+                for rule in &test.rules {
+                    tally
+                        .test_results
+                        .insert(rule.statement.clone(), TestState::Failed.because(&occurrence.lead().title));
+                }
+                break;
+            }
         }
     }
 }
@@ -359,9 +367,13 @@ fn promises_of(
     tallies: &[Tally],
     failures: &[Failure],
 ) -> Vec<PromiseResult> {
+    // A single shard has only some tests of each promise.
+    if header.shard != Shard::WHOLE {
+        return Vec::new();
+    }
     let mut tests = Vec::new();
-    for (case, tally) in cases.iter().zip(tallies).filter(|_| header.shard == Shard::WHOLE) {
-        tests.extend(header.entries[case.entry].test().map(|test| (case, test.results_of(tally))));
+    for (case, tally) in cases.iter().zip(tallies) {
+        tests.extend(header.entries[case.entry].test().map(|test| (case, verdict::results_of(test, tally))));
     }
 
     // The case of an earlier night's failure may have been renamed, or not be selected.

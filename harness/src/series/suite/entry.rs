@@ -32,7 +32,7 @@ pub(crate) struct Entry {
     /// Whether each parameter that the user has not set gets the first of its values to `try`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub small_limits: bool,
-    /// Whether it is a combination outside of the sample, which only [some
+    /// Whether the entry is a combination outside of the sample, which only [some
     /// stores](crate::series::complete_samples) need.
     #[serde(skip)]
     pub is_spare: bool,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
-use systems::names;
+use systems::{Reads, names};
 
 use super::expect::Expect;
 use crate::spec::test_file::{Control, Rule, StoreFeature};
@@ -76,6 +76,15 @@ impl Test {
     /// Its name with its combination.
     pub(crate) fn full_name(&self) -> String {
         self.combination.as_ref().map_or(self.test.clone(), |values| format!("{}/{values}", self.test))
+    }
+
+    pub(crate) fn needs_lease(&self) -> bool {
+        self.requires.cluster.reads == Some(Reads::Lease)
+    }
+
+    /// Whether the test still shows something if kills replace its power losses.
+    pub(crate) fn allows_kills(&self) -> bool {
+        self.rules.iter().all(|rule| rule.without_syncs.is_some())
     }
 }
 

@@ -10,24 +10,24 @@ mod file;
 mod folder;
 mod kind;
 mod rule;
-mod selection;
+pub(crate) mod selection;
 mod situation;
 #[cfg(test)]
 mod tests;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use entry::{Case, Entry, cases};
+pub(crate) use expect::Expect;
+pub(crate) use kind::{Comparison, Expectation, Kind, Test};
+pub(crate) use selection::Selection;
 use serde::{Deserialize, Serialize};
+pub(crate) use situation::Situation;
 use systems::error::Result;
 use systems::names;
 
 use crate::spec::RunSpec;
 use crate::spec::test_file::{self, Wanted};
-pub(crate) use entry::{Case, Entry, cases};
-pub(crate) use expect::Expect;
-pub(crate) use kind::{Comparison, Expectation, Kind, Test};
-pub(crate) use selection::Selection;
-pub(crate) use situation::Situation;
 
 /// The name and the text of the default night, which `harness init` copies.
 pub(crate) const NIGHTLY: (&str, &str) = ("nightly", include_str!("../../../suites/nightly.toml"));
@@ -93,11 +93,11 @@ impl Suite {
         file::parse(name, &content, &path.with_file_name(""), wanted).map_err(|error| error.within(text))
     }
 
-    /// Like [`find`](Self::find) and then [`select`](Self::select). The result still has the
+    /// Like [`find`](Self::find) and then [`select`](selection::select). The result still has the
     /// [spare](Entry::is_spare) combinations.
     pub(crate) fn find_entries(text: &str, names: &[String]) -> Result<Self> {
         let mut suite = Self::read(text, Wanted::AllIfSelected(names))?;
-        suite.select(names)?;
+        selection::select(&mut suite, names)?;
         Ok(suite)
     }
 

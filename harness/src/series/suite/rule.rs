@@ -38,7 +38,7 @@ impl Rule {
         self.checks.iter().try_for_each(|check| parse_kind(check).map(drop))
     }
 
-    /// Those of its `needs` that are no counters.
+    /// The `needs` of the rule that are situations, and no counters.
     pub(crate) fn situations(&self) -> impl Iterator<Item = Situation> {
         self.needs.iter().filter_map(|name| name.parse().ok())
     }

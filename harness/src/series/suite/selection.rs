@@ -24,60 +24,62 @@ impl Selection {
     }
 }
 
-impl Suite {
-    /// Keeps the entries that one of these names selects; all if there are no names.
-    pub(super) fn select(&mut self, wanted: &[String]) -> Result<()> {
-        if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| entry.is_named(name)))
-        {
-            let mut known: Vec<_> = self.entries.iter().flat_map(Entry::promises).collect();
-            known.extend(self.entries.iter().filter(|entry| !entry.is_spare).map(|entry| &*entry.name));
+/// Keeps the entries that one of these names selects; all if there are no names.
+pub(super) fn select(suite: &mut Suite, wanted: &[String]) -> Result<()> {
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    for name in wanted {
+        if !suite.entries.iter().any(|entry| is_named(entry, name)) {
+            let mut known: Vec<_> = suite.entries.iter().flat_map(promises).collect();
+            known.extend(suite.entries.iter().filter(|entry| !entry.is_spare).map(|entry| &*entry.name));
             return Err(names::unknown("entry", name, known.into_iter(), "--list"));
         }
-
-        let is_left_out =
-            |entry: &mut Entry| !wanted.is_empty() && !wanted.iter().any(|name| entry.is_named(name));
-        self.unselected = self.entries.extract_if(.., is_left_out).filter(|entry| !entry.is_spare).collect();
-
-        // The name of a file or a promise stands for the sample, and any other for the very combinations.
-        for entry in &mut self.entries {
-            entry.is_spare &= !wanted.iter().any(|name| entry.is_named(name) && !entry.has_file_named(name));
-        }
-        Ok(())
     }
 
-    /// `None` if all entries are selected.
-    pub(crate) fn selection(&self) -> Result<Option<Selection>> {
-        let mut selection = Selection::default();
-        for entry in &self.unselected {
-            let Some(test) = entry.test() else { continue };
-            for case in entry.cases(0)? {
-                let tests = selection.tests.entry(case.system().to_options()).or_default();
-                for rule in &test.rules {
-                    let name = rule.promise.map(Promise::name).unwrap_or(&test.test);
-                    *tests.entry(name.to_owned()).or_default() += 1;
-                }
-            }
+    for mut entry in std::mem::take(&mut suite.entries) {
+        let names: Vec<_> = wanted.iter().filter(|name| is_named(&entry, name)).collect();
+        // The name of a file or a promise selects the sample. The name of a combination selects even a spare
+        // one.
+        if names.iter().any(|name| !has_file_named(&entry, name)) {
+            entry.is_spare = false;
         }
-        Ok((!self.unselected.is_empty()).then_some(selection))
+        if !names.is_empty() {
+            suite.entries.push(entry);
+        } else if !entry.is_spare {
+            suite.unselected.push(entry);
+        }
     }
+    Ok(())
 }
 
-impl Entry {
-    fn is_named(&self, name: &str) -> bool {
-        is_selected(&self.name, name) || self.promises().any(|promise| promise == name)
+/// Counts the tests that a suite leaves out; `None` if all entries are selected.
+pub(crate) fn of(suite: &Suite) -> Result<Option<Selection>> {
+    let mut selection = Selection::default();
+    for entry in &suite.unselected {
+        let Some(test) = entry.test() else { continue };
+        for case in entry.cases(0)? {
+            let tests = selection.tests.entry(case.system().to_options()).or_default();
+            for rule in &test.rules {
+                let name = rule.promise.map(Promise::name).unwrap_or(&test.test);
+                *tests.entry(name.to_owned()).or_default() += 1;
+            }
+        }
     }
+    Ok((!suite.unselected.is_empty()).then_some(selection))
+}
 
-    /// Whether the name selects all combinations of this test alike.
-    fn has_file_named(&self, name: &str) -> bool {
-        let file = self.name.rsplit_once('/').map_or(&*self.name, |(file, _)| file);
-        is_selected(file, name) || self.promises().any(|promise| promise == name)
-    }
+fn is_named(entry: &Entry, name: &str) -> bool {
+    is_selected(&entry.name, name) || promises(entry).any(|promise| promise == name)
+}
 
-    /// The short names of the promises of its rules.
-    fn promises(&self) -> impl Iterator<Item = &str> {
-        self.test()
-            .into_iter()
-            .flat_map(|test| &test.rules)
-            .filter_map(|rule| rule.promise.map(Promise::name))
-    }
+/// Whether the name selects all combinations of this test alike.
+fn has_file_named(entry: &Entry, name: &str) -> bool {
+    let file = entry.name.rsplit_once('/').map_or(&*entry.name, |(file, _)| file);
+    is_selected(file, name) || promises(entry).any(|promise| promise == name)
+}
+
+/// The short names of the promises of an entry's rules.
+fn promises(entry: &Entry) -> impl Iterator<Item = &str> {
+    entry.test().into_iter().flat_map(|test| &test.rules).filter_map(|rule| rule.promise.map(Promise::name))
 }

@@ -1,6 +1,6 @@
 //! Parses suite files and folders of tests, with and without mistakes.
 
-use super::*;
+use super::{selection, *};
 
 fn parse(text: &str) -> Result<Suite> {
     file::parse("n", text, Path::new(""), Wanted::Sample)
@@ -53,7 +53,7 @@ fn included_tests_take_the_system_but_not_the_faults_or_the_load_of_their_file()
     let entries =
         "entries = [{ name = 'a', run.system = 'quorum' }, { name = 'b', run.bug = 'forget-vote' }]";
     let mut suite = parse(&format!("include = ['raft']\n{defaults}\n{entries}")).expect("it is valid");
-    suite.select(&["one-vote".to_owned()]).expect("it is included");
+    selection::select(&mut suite, &["one-vote".to_owned()]).expect("it is included");
 
     let own = Suite::find("raft").expect("it is built in").entries.remove(0);
     let run = RunSpec::from_settings("system=quorum,param.w=2").expect("options").over(&own.run);
@@ -293,7 +293,7 @@ fn the_sample_has_each_pair_that_applies_to_the_store() {
 fn a_promise_selects_its_tests_and_a_selection_counts_the_others() {
     let left_out = |name: &str| {
         let suite = Suite::find_entries("raft", &[name.to_owned()]).expect("it is built in");
-        let selection = suite.selection().expect("its cases are valid").expect("others are left out");
+        let selection = selection::of(&suite).expect("its cases are valid").expect("others are left out");
         (
             suite.entries.len(),
             selection.left_out(&cases(&suite.entries).expect("valid")[0].system(), "durable-votes"),

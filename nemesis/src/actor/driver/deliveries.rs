@@ -236,7 +236,7 @@ impl StepDriver<'_> {
         }
     }
 
-    /// Delivers until one of `nodes` installs a snapshot. Its leader has not heard of that yet.
+    /// Delivers until one of `nodes` installs a snapshot. The leader has not heard of the installation yet.
     pub(in crate::actor) fn deliver_until_snapshot(
         &self,
         nodes: &[NodeId],
@@ -250,7 +250,7 @@ impl StepDriver<'_> {
         let delivery = Delivery::on(links).limited_to(trips).until(goal);
         self.perform(delivery.with_heartbeats(self.leader_among(nodes), self.heartbeats_per_timeout()));
 
-        // A node may also install it in the background, while its clock advances.
+        // A node may also install the snapshot in the background, while its clock advances.
         if installed() > before {
             return Ok(());
         }
@@ -323,7 +323,7 @@ impl StepDriver<'_> {
     }
 }
 
-/// Those of the `nodes` from which one of the `links` leads to the `receiver`.
+/// The `nodes` from which one of the `links` leads to the `receiver`.
 fn senders(nodes: &[NodeId], links: &[Link], receiver: NodeId) -> Vec<NodeId> {
     nodes.iter().copied().filter(|&sender| links.contains(&Link::new(sender, receiver))).collect()
 }

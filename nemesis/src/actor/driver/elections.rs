@@ -106,7 +106,7 @@ impl StepDriver<'_> {
         let links = links_between(&[candidate], voters);
         let term = self.steps.state(candidate).term;
         let has_risen = || self.steps.state(candidate).term > term;
-        // If its log shows no step-down, the candidate seems to lead until it campaigns.
+        // A candidate whose log shows no step-down seems to lead until it campaigns.
         self.end_leadership(candidate, voters);
 
         // A loss resets connections, and the next message on each may vanish too. Without PreVote, that would

@@ -1,8 +1,8 @@
 //! Builds the [step commands](super::step_commands) from single steps: a delivery on one link, a loss, or an
 //! advance of one clock.
 //!
-//! It observes roles, terms, commits, and whether data waits on a link. It never looks into a message or
-//! counts messages, so it needs no knowledge of a protocol. Four habits of real stores shape it:
+//! The driver observes roles, terms, commits, and whether data waits on a link. It never looks into a message
+//! or counts messages, so it needs no knowledge of a protocol. Four habits of real stores shape it:
 //!
 //! - A remote call has a deadline. So the clock of a candidate advances in small steps, and its messages are
 //!   delivered after each.
@@ -48,7 +48,7 @@ pub(super) struct StepDriver<'a> {
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) effect: StepEffect,
-    /// The spare links on which it has lost messages.
+    /// The spare links on which the command has dropped messages.
     pub(super) unblocked: BTreeSet<Link>,
     /// The links to whose data the receiver has reacted.
     heard: BTreeSet<Link>,

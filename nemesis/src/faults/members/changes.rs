@@ -64,7 +64,6 @@ pub(super) fn remove(
     is_abandoned: bool,
     ask: Ask,
 ) -> FaultResult<bool> {
-    let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
     let request = |membership: &mut dyn Membership, members: &Members| {
         if members.iter().any(|(other, suffrage)| *other != node && *suffrage == Suffrage::Voter) {
             return membership.remove(node, false);
@@ -75,42 +74,52 @@ pub(super) fn remove(
 
     // An unanswered change would delay the survey of the members, and so this request.
     let sent = if ask == Ask::Blindly { Some(membership(cx.cluster)?.remove(node, true)) } else { None };
-    dismiss(cx, node, is_abandoned, ask, applied, sent, request)
+    let is_done = |members: &Members| !members.contains_key(&node);
+    Dismissal { node, ask, is_abandoned, request: &request, is_done: &is_done }.perform(cx, sent)
 }
 
-/// Requests a change by which the node loses its vote, and returns whether it was `applied`.
-///
-/// A request that is sent only once may commit or get lost, like a write. Both are correct, so it is enough
-/// that the leader has taken it.
-pub(super) fn dismiss(
-    cx: &mut FaultContext<'_>,
-    node: NodeId,
-    is_abandoned: bool,
-    ask: Ask,
-    applied: impl Fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>,
-    sent: Option<Answer<()>>,
-    request: impl Fn(&mut dyn Membership, &Members) -> Answer<()>,
-) -> FaultResult<bool> {
-    let has_asked = Cell::new(sent.is_some());
-    let request = |membership: &mut dyn Membership, members: &Members| {
-        (!has_asked.replace(true) || ask == Ask::Repeatedly).then(|| request(membership, members))
-    };
+/// A change by which a node loses its vote: a removal or a replacement.
+pub(super) struct Dismissal<'a> {
+    pub node: NodeId,
+    pub ask: Ask,
+    /// True if the script has made the change impossible, so that the proof is that it does not happen.
+    pub is_abandoned: bool,
+    /// Sends the request, given the members in force.
+    pub request: &'a dyn Fn(&mut dyn Membership, &Members) -> Answer<()>,
+    /// Whether these members are the result of the change.
+    pub is_done: &'a dyn Fn(&Members) -> bool,
+}
 
-    // Meanwhile, the nemesis must count on both configurations.
-    let has_open_removal = std::mem::replace(&mut cx.active.abandoned, true);
-    let change = until(cx, node, APPLIED_WITHIN, applied, sent, &request)?;
+impl Dismissal<'_> {
+    /// Requests the change, unless its first request was `sent` already. Returns whether a majority has
+    /// applied the change.
+    pub(super) fn perform(&self, cx: &mut FaultContext<'_>, sent: Option<Answer<()>>) -> FaultResult<bool> {
+        let has_asked = Cell::new(sent.is_some());
+        let request = |membership: &mut dyn Membership, members: &Members| {
+            let is_first = !has_asked.replace(true);
+            (is_first || self.ask == Ask::Repeatedly).then(|| (self.request)(membership, members))
+        };
 
-    let is_removed = change.members.is_some();
-    let is_open = !is_removed && ask != Ask::Repeatedly;
-    cx.active.abandoned = has_open_removal || is_abandoned || is_open;
-    cx.active.stale_request |= is_open && has_asked.get();
-    let is_proven = if is_abandoned {
-        has_asked.get() && !is_removed
-    } else {
-        is_removed || (is_open && change.was_taken)
-    };
-    cx.proof.require(is_proven, change.seen);
-    Ok(is_removed)
+        // During the wait, the nemesis must count on both configurations.
+        let was_in_doubt = std::mem::replace(&mut cx.active.abandoned, true);
+        let change =
+            until(cx, self.node, APPLIED_WITHIN, |survey, _| survey.majority(self.is_done), sent, &request)?;
+        let is_applied = change.members.is_some();
+
+        // A request that is sent only once may still commit or get lost, like a write.
+        let may_still_commit = !is_applied && self.ask != Ask::Repeatedly;
+        cx.active.abandoned = was_in_doubt || self.is_abandoned || may_still_commit;
+        cx.active.stale_request |= may_still_commit && has_asked.get();
+
+        // Both outcomes of such a request are correct, so it is enough that the leader has taken it.
+        let is_proven = if self.is_abandoned {
+            has_asked.get() && !is_applied
+        } else {
+            is_applied || (may_still_commit && change.was_taken)
+        };
+        cx.proof.require(is_proven, change.seen);
+        Ok(is_applied)
+    }
 }
 
 /// Adds a removed node as a learner, and verifies that a majority of the members report this.

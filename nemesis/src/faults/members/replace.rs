@@ -6,10 +6,10 @@ use evidence::history::NodeId;
 use evidence::history::Source::MemberList;
 use evidence::text::wording::Wording;
 
-use super::changes::{APPLIED_WITHIN, Ask, POLL, add_learner, dismiss, membership, remove};
+use super::changes::{APPLIED_WITHIN, Ask, Dismissal, POLL, add_learner, membership, remove};
 use super::survey::{MemberSurvey, Members, is_joint};
 use crate::Rng;
-use crate::cluster::{Replacement, Suffrage};
+use crate::cluster::{Membership, Replacement, Suffrage};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
@@ -65,15 +65,9 @@ fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
         |members: &Members| with(members, Suffrage::Voter) == replacement.voters && !is_joint(members);
     let ask = if injection.params.has_word(ASK.name, "once") { Ask::Once } else { Ask::Repeatedly };
     let first = *replacement.leaving.first().expect("`choose` has found a voter among the targets");
-    dismiss(
-        cx,
-        first,
-        false,
-        ask,
-        |survey, _| survey.majority(is_final),
-        None,
-        |membership, _| membership.replace(&replacement),
-    )?;
+    let request = |membership: &mut dyn Membership, _: &Members| membership.replace(&replacement);
+    Dismissal { node: first, ask, is_abandoned: false, request: &request, is_done: &is_final }
+        .perform(cx, None)?;
 
     // A store that lists only the new voters looks finished while it still needs the old majority.
     cx.active.abandoned |= !membership(cx.cluster)?.shows_joint();

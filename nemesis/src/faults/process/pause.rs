@@ -97,7 +97,7 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
 fn resume_held(cx: &mut FaultContext<'_>, node: NodeId, paused: Paused) -> FaultResult {
     let Some((identity, stat)) = running(cx.cluster, node)? else {
         cx.proof.note(Processes.saw("down; nothing to resume").on(node));
-        // Otherwise its next start would be paused.
+        // Otherwise the node's next start would be paused.
         return match cx.cluster.processes().resume(node) {
             Ok(()) | Err(ClusterError::Down(_)) => Ok(()),
             Err(error) => Err(error.into()),

@@ -18,13 +18,13 @@ pub(crate) struct Removals(Mutex<BTreeMap<NodeId, Removed>>);
 
 #[derive(Default)]
 struct Removed {
-    /// Whether its addition was requested.
+    /// Whether the node's addition was requested.
     is_added: bool,
-    /// Whether it has exited.
+    /// Whether the node has exited.
     has_exited: bool,
     /// When the other nodes first listed it again.
     listed_at: Option<Instant>,
-    /// Whether its last answer has shown that it runs, but does not know that it is a member.
+    /// Whether the node's last answer has shown that the node runs, but does not know that it is a member.
     is_unaware: bool,
 }
 

@@ -138,8 +138,8 @@ impl Exits {
         let may_abort = logged.after_disk_error && !system.node.handles_disk_errors;
         let crash = reports_crash(&logged, end, intent, may_abort)
             || is_crash(status, system.node.panic_status, may_abort);
-        // A disk error makes it no crash, because the node may stop. But it excuses only an exit that it
-        // explains.
+        // An exit after a disk error is no crash, because the node may stop. But the error excuses only an
+        // exit that it explains.
         let intent = intent.filter(|&intent| intent != ExitIntent::DiskError || !shows_other_cause(&logged));
         // The tracer has seen the same signal end a process of the node. Report it only once, as the exit of
         // the node.

@@ -21,7 +21,7 @@ use super::goroutines;
 use super::states::StateDigests;
 use crate::os::logs::read_range;
 use crate::os::periodic::Periodic;
-use crate::plan::Plan;
+use crate::plan::{Plan, execution};
 use crate::results::run_dir::RunDir;
 use crate::run::cluster::nodes::processes::Nodes;
 use crate::run::cluster::nodes::specs::NodeSpecs;
@@ -166,7 +166,7 @@ impl OutageWatch {
         observer: &Arc<Observer>,
     ) -> Result<Periodic> {
         let (limit, extension) = match &plan.expectations.majority_service {
-            MajorityService::Required(times) => plan.outage_limit(times),
+            MajorityService::Required(times) => execution::outage_limit(plan, times),
             MajorityService::NotJudged(_) => (Duration::from_millis(plan.recovery_limit_ms), Duration::ZERO),
         };
         // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the

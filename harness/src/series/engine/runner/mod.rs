@@ -27,6 +27,7 @@ use super::prepare::PreparedCase;
 use super::shared::Share;
 use super::triage::Triage;
 use super::worker::{RunJob, Worker};
+use super::{draw, shared};
 use crate::plan::consent::Admitted;
 use crate::plan::{CoverageGoal, Plan};
 use crate::report::{Task, print_labelled};
@@ -91,7 +92,7 @@ struct CaseProgress {
     need: Need,
     /// The cases with the same number can share a cluster.
     setup: Option<usize>,
-    /// Whether it has had a failure in the series before this one.
+    /// Whether the case failed in the previous series.
     has_failed_before: bool,
 }
 
@@ -126,7 +127,7 @@ impl<'a> SeriesRunner<'a> {
 
         let mut state = runner.state();
         let failed_before = journal.failed_before();
-        for ((progress, setup), prepared) in state.cases.iter_mut().zip(worker.setups()).zip(cases) {
+        for ((progress, setup), prepared) in state.cases.iter_mut().zip(shared::setups(worker)).zip(cases) {
             progress.has_failed_before =
                 prepared.conduct.retries && failed_before.contains(&prepared.case.name);
             progress.setup = setup.filter(|_| !progress.has_failed_before);
@@ -212,7 +213,7 @@ impl<'a> SeriesRunner<'a> {
                 if let Some(job) = self.next_job(&state, triage) {
                     let plan = match job.replay {
                         Some((subject, _)) => Ok(triage.subjects[subject].plan.clone()),
-                        None => self.worker.plan(&job, state.queues[job.case].as_ref()),
+                        None => draw::plan(self.worker, &job, state.queues[job.case].as_ref()),
                     };
                     if let Some(room) = self.room_for(&state, &job, plan.as_deref().ok()) {
                         let jobs = self.with_companions(&state, &job);
@@ -264,7 +265,7 @@ impl<'a> SeriesRunner<'a> {
 
     /// Performs the first runs of several tests in one cluster. Those without a result stay due.
     fn perform_shared(&self, jobs: &[RunJob], task: &Task) -> Result<()> {
-        let shares = self.worker.perform_shared(jobs, &|| self.is_budget_used_up())?;
+        let shares = shared::perform(self.worker, jobs, &|| self.is_budget_used_up())?;
         self.state().has_changed |= self.worker.has_outdated_timers.load(Ordering::Relaxed);
         for (job, share) in jobs.iter().zip(shares) {
             if let Share::Done(record) = share {
@@ -321,7 +322,7 @@ impl<'a> SeriesRunner<'a> {
         self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
 
         if record.unit.is_none() {
-            // It was stopped early.
+            // The run was stopped early.
             state.cases[job.case].free(job);
         }
 

@@ -1,4 +1,4 @@
-//! What a series says about its runs while it goes on.
+//! The progress that a series prints while its runs go on.
 
 use checkers::Verdict;
 
@@ -9,7 +9,7 @@ use crate::series::journal::tally::Tally;
 
 impl SeriesRunner<'_> {
     /// Prints the story of a failed test, so that its user need not wait for the other tests. Returns whether
-    /// there is one. Nobody watches a night.
+    /// there was a story to print. A night prints none, because no user watches it.
     pub(super) fn tell_failure(&self, case: usize) -> bool {
         let PreparedCase { case, conduct, .. } = &self.cases[case];
         let observed = self.worker.journal.observations();

@@ -5,19 +5,18 @@ mod words;
 
 use checkers::explain::narrative::{self, Topic};
 use evidence::text::count;
+pub(crate) use pairs::{CounterRow, PairCounts};
+pub(crate) use words::DECISIVE;
 
 use super::medians::{TIMELINE_COUNTER, sample, typical_seed};
 use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Pairing, Progress,
     Questions, Skip, expectation, skip,
 };
-use crate::plan::Plan;
 use crate::report::series::{Item, Section};
 use crate::series::journal::tally::{Tally, first_pair};
 use crate::series::suite::{Case, Comparison, Entry, Expect};
 use crate::spec::RunSpec;
-pub(crate) use pairs::{CounterRow, PairCounts};
-pub(crate) use words::DECISIVE;
 
 impl Questions for Comparison {
     fn conduct(&self, entry: &Entry) -> Conduct {
@@ -33,10 +32,6 @@ impl Questions for Comparison {
                 .try_for_each(|case| skip::check_switches(case).and_then(|()| skip::check_faults(case)))?;
         }
         Ok(cases[side].spec.clone())
-    }
-
-    fn adjust(&self, plan: &mut Plan) {
-        self.expectation.adjust(plan);
     }
 
     fn need(&self, runs: &EntryRuns<'_>, side: usize, progress: &Progress<'_>) -> Need {

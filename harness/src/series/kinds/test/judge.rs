@@ -11,8 +11,9 @@ use evidence::text::seconds;
 use evidence::timeline::leadership_intervals;
 use nemesis::faults::POWER_LOSS;
 
-use super::retries;
 use super::test_evidence::TestEvidence;
+use super::{retries, situations};
+use crate::plan::endings;
 use crate::series::journal::test_result::{Remedy, TestResult, TestState};
 use crate::series::kinds::Skip;
 use crate::series::suite::Situation;
@@ -151,7 +152,9 @@ fn counters(rule: &Rule) -> impl Iterator<Item = &String> {
 
 /// A run in real time has no steps that could show a situation.
 fn missing_situation(rule: &Rule, test: &TestEvidence<'_>) -> Option<Judgement> {
-    let absent = rule.situations().find(|situation| test.plan.stepped && !situation.has_occurred(test))?;
+    let absent = rule
+        .situations()
+        .find(|situation| test.plan.stepped && !situations::has_occurred(*situation, test))?;
     Some(not_staged(
         absent.if_absent(),
         if absent.is_lasting() { Remedy::Nothing } else { Remedy::AnotherSeed },
@@ -162,7 +165,7 @@ fn missing_situation(rule: &Rule, test: &TestEvidence<'_>) -> Option<Judgement> 
 /// afterwards.
 fn unread_damaged_node(test: &TestEvidence<'_>) -> Option<Judgement> {
     let expected = &test.plan.expectations;
-    if !test.plan.needs_reads_of_replicas() {
+    if !endings::needs_reads_of_replicas(test.plan) {
         return None;
     }
 

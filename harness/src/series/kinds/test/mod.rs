@@ -2,7 +2,7 @@
 //! has a violation. After a pass, its control shows that it could have failed.
 
 mod blame;
-mod control;
+pub(crate) mod control;
 mod judge;
 mod premises;
 mod promises;
@@ -11,50 +11,50 @@ mod recorded;
 mod retries;
 mod sample;
 mod situations;
-mod test_evidence;
-mod verdict;
+pub(crate) mod test_evidence;
+pub(crate) mod verdict;
 
-use evidence::timeline::Counter;
+use judge::judge;
+pub(crate) use promises::{PromiseResult, PromiseState, PromiseTest, promises};
+pub(crate) use sample::complete_samples;
 use systems::Reads;
+pub(crate) use test_evidence::CheckedRun;
+use test_evidence::TestEvidence;
+pub(crate) use verdict::RuleResult;
 
 use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Priority, Progress,
     Questions, Readiness, Skip, skip,
 };
-use crate::plan::{Plan, Timeout};
+use crate::plan::{Plan, Purpose, Timeout};
 use crate::results::steps;
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{Attempt, TestResults, TestState};
 use crate::series::suite::{Case, Entry, Test};
 use crate::spec::RunSpec;
 use crate::spec::test_file::Rule;
-use judge::judge;
-pub(crate) use promises::{PromiseResult, PromiseState, PromiseTest, promises};
-pub(crate) use sample::complete_samples;
-pub(crate) use test_evidence::CheckedRun;
-use test_evidence::TestEvidence;
-pub(crate) use verdict::RuleResult;
 
 impl Questions for Test {
     fn conduct(&self, _: &Entry) -> Conduct {
         Conduct {
             priority: Priority::High,
+            purpose: Purpose::Test,
             test: Some(self.test.clone()),
             reports_skips: true,
-            tolerates_refusal: self.is_built_in || self.suits_raft_kv(),
+            tolerates_refusal: self.is_built_in || premises::suits_raft_kv(self),
             measures_timers: true,
             allows_kills: self.allows_kills(),
             retries: true,
-            shares_cluster: self.can_share(),
+            shares_cluster: test_evidence::can_share(self),
             ..Conduct::default()
         }
     }
 
     fn can_run(&self, cases: &[Case], side: usize, _: bool) -> Result<RunSpec, Skip> {
         let case = &cases[side];
-        self.check_options(case)?;
+        premises::check_options(self, case)?;
         skip::check_switches(case)?;
-        self.check_description(case)?;
+        premises::check_description(self, case)?;
         skip::check_faults(case)?;
 
         // A run can only ask for a lease if the description has that switch. Otherwise the calibration shows
@@ -74,8 +74,8 @@ impl Questions for Test {
     ) -> TestResults {
         let mut plan = None;
         if let Readiness::Ready(planner) = readiness {
-            let for_night = |()| if is_night { self.check_night(&planner.base) } else { Ok(()) };
-            let suits = self.check_calibration(&planner.base).and_then(for_night);
+            let for_night = |()| if is_night { premises::check_night(self, &planner.base) } else { Ok(()) };
+            let suits = premises::check_calibration(self, &planner.base).and_then(for_night);
             match suits.map(|()| planner.plan(entry.seed.unwrap_or_default())) {
                 Ok(Ok(first)) => plan = Some(first),
                 Ok(Err(error)) => *readiness = Readiness::Refused(error),
@@ -88,9 +88,11 @@ impl Questions for Test {
             let checked = match (&*readiness, &plan) {
                 (Readiness::Skipped(skip), _) => Err(skip.clone()),
                 (Readiness::Refused(error), _) => {
-                    self.check_disk(case).and(Err(Skip::Refused(error.clone().into())))
+                    premises::check_disk(self, case).and(Err(Skip::Refused(error.clone().into())))
                 }
-                (_, Some(plan)) => self.check_disk(case).and_then(|()| self.check_evidence(rule, plan)),
+                (_, Some(plan)) => {
+                    premises::check_disk(self, case).and_then(|()| premises::check_evidence(self, rule, plan))
+                }
                 // A broken set-up is an error, and must not look like a skip.
                 (_, None) => Ok(()),
             };
@@ -99,19 +101,10 @@ impl Questions for Test {
         skipped
     }
 
-    fn adjust(&self, plan: &mut Plan) {
-        // A counter that the logs lack skips the test. It need not also make the run unknown, which is there
-        // to look for other violations.
-        let expected = plan.expectations.clone();
-        plan.expectations.bounds.retain(|bound| {
-            Counter::find(&bound.counter).is_none_or(|counter| counter.lacks(&expected).is_none())
-        });
-    }
-
     fn need(&self, runs: &EntryRuns<'_>, side: usize, progress: &Progress<'_>) -> Need {
         let tally = &runs.tallies[side];
-        let control_seed = self.control_seed(tally);
-        let is_decided = progress.skipped[side].is_none_or(|skipped| self.is_decided(tally, skipped));
+        let control_seed = control::next_seed(self, tally);
+        let is_decided = progress.skipped[side].is_none_or(|skipped| is_decided(self, tally, skipped));
         let passed_with = tally.first_pass.filter(|_| control_seed.is_some()).map(|(_, timeout)| timeout);
         Need {
             next_run: if is_decided && control_seed.is_none() { NextRun::Unneeded } else { NextRun::Needed },
@@ -124,7 +117,8 @@ impl Questions for Test {
     fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
         let JudgedRun { plan, evidence, found, run, counters, timeout } = *judged;
         // Without its steps, a run has shown none of their situations.
-        let steps = &if self.needs_steps() { steps::read(run).unwrap_or_default() } else { Vec::new() };
+        let steps =
+            &if test_evidence::needs_steps(self) { steps::read(run).unwrap_or_default() } else { Vec::new() };
         let test =
             TestEvidence::whole(CheckedRun { plan, evidence, findings: &found.findings, steps, counters });
 
@@ -146,12 +140,12 @@ impl Questions for Test {
 
     fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
         let has_run = runs.tallies[side].runs > 0;
-        verdict::outcome(&self.results(runs, side), has_run, is_unfinished, runs.header.is_night())
+        verdict::outcome(&results(self, runs, side), has_run, is_unfinished, runs.header.is_night())
     }
 
     fn report(&self, runs: &EntryRuns<'_>) -> EntryReport {
         let case = |side| {
-            let tests = self.results(runs, side);
+            let tests = results(self, runs, side);
             // Some stores never reach the situation of a test.
             CaseReport { is_exempt_from_noise: !tests.is_empty(), tests, ..CaseReport::default() }
         };
@@ -172,25 +166,23 @@ pub(crate) fn judge_parts(tests: &[&Test], plans: &[Plan], run: CheckedRun<'_>) 
     tests.iter().zip(TestEvidence::parts(run, plans)).map(passes).collect()
 }
 
-impl Test {
-    /// Whether further runs would not change the results of a case.
-    fn is_decided(&self, tally: &Tally, skipped: &TestResults) -> bool {
-        let is_rule_decided = |Rule { statement, .. }: &Rule| {
-            let result = tally.test_results.get(statement);
-            let has_result = result.is_some_and(|result| result.state != TestState::NotStaged);
-            has_result || (skipped.contains_key(statement) && tally.inconclusive < tally.runs)
-        };
-        // A failure in a calibration run says nothing about a test.
-        let has_failed = tally.failures.len() > tally.doubts().count() && tally.runs > 0;
-        let is_hopeless = retries::are_hopeless(&tally.attempts);
-        has_failed || is_hopeless || self.rules.iter().all(is_rule_decided)
-    }
+/// Whether further runs would not change the results of a case.
+fn is_decided(test: &Test, tally: &Tally, skipped: &TestResults) -> bool {
+    let is_rule_decided = |Rule { statement, .. }: &Rule| {
+        let result = tally.test_results.get(statement);
+        let has_result = result.is_some_and(|result| result.state != TestState::NotStaged);
+        has_result || (skipped.contains_key(statement) && tally.inconclusive < tally.runs)
+    };
+    // A failure in a calibration run says nothing about a test.
+    let has_failed = tally.failures.len() > tally.doubts().count() && tally.runs > 0;
+    let is_hopeless = retries::are_hopeless(&tally.attempts);
+    has_failed || is_hopeless || test.rules.iter().all(is_rule_decided)
+}
 
-    /// The result of each rule in one case; none if another shard performs the test.
-    fn results(&self, runs: &EntryRuns<'_>, side: usize) -> Vec<RuleResult> {
-        if !runs.header.shard.has_whole(runs.cases[side].entry) {
-            return Vec::new();
-        }
-        self.results_of(&runs.tallies[side])
+/// The result of each rule in one case; none if another shard performs the test.
+fn results(test: &Test, runs: &EntryRuns<'_>, side: usize) -> Vec<RuleResult> {
+    if !runs.header.shard.has_whole(runs.cases[side].entry) {
+        return Vec::new();
     }
+    verdict::results_of(test, &runs.tallies[side])
 }

@@ -38,16 +38,16 @@ pub(crate) struct PromiseResult {
     #[serde(skip)]
     pub promise: Option<Promise>,
     pub state: PromiseState,
-    /// The strongest outcome of its controls.
+    /// The strongest outcome among the controls of the promise's tests.
     pub control: Option<ControlOutcome>,
-    /// The number of its tests that the command line has left out.
+    /// The number of the promise's tests that the command line has left out.
     pub unselected: usize,
     #[serde(skip)]
     pub tests: Vec<PromiseTest>,
     /// What these tests alone have shown.
     #[serde(skip)]
     pub state_by_tests: PromiseState,
-    /// The case of the first failure that contradicts it, and whether any such failure is open.
+    /// The case of the first failure that contradicts the promise, and whether any such failure is open.
     #[serde(skip)]
     pub violated_in: Option<String>,
     #[serde(skip)]
@@ -73,8 +73,10 @@ pub(crate) fn promises(
     failures: &[Failure],
     system_of: &dyn Fn(&Occurrence) -> Option<RunSpec>,
 ) -> Vec<PromiseResult> {
-    // Whether a promise can explain the failure of another test depends on its own tests.
-    let mut all = by_tests(cases, failures, &by_tests(cases, failures, &[]));
+    // A promise that has held in its own tests cannot explain the failure of another test. So a first pass
+    // finds those promises.
+    let first_pass = by_tests(cases, failures, &[]);
+    let mut all = by_tests(cases, failures, &first_pass);
 
     let systems: Vec<_> = all.iter().map(|result| result.system.clone()).collect();
     for failure in failures.iter().filter(|failure| failure.state != State::Closed) {
@@ -101,6 +103,13 @@ pub(crate) fn promises(
     all.sort_by_key(|result| {
         (systems.iter().position(|system| *system == result.system), result.promise.is_none(), result.promise)
     });
+    for result in all.iter().filter(|result| result.state == PromiseState::Held) {
+        let has_pass = result.tests.iter().any(|test| test.row.result.state == TestState::Passed);
+        assert!(
+            has_pass && result.violated_in.is_none(),
+            "a promise holds only with a pass and no violation"
+        );
+    }
     all
 }
 
@@ -174,21 +183,35 @@ fn decide(tests: &[PromiseTest]) -> (PromiseState, Option<usize>) {
         return (PromiseState::Broken, None);
     }
 
-    let row = |position: &usize| &tests[*position].row;
-    let applies = |position: &usize| matches!(row(position).result.lacks, None | Some(Feature::Events(_)));
-    let applicable: Vec<_> = (0..tests.len()).filter(applies).collect();
+    // Each of these groups of positions needs a pass. An essential test is a group by itself.
+    let mut groups = Vec::new();
+    let mut controlled = Vec::new();
+    let mut applicable = Vec::new();
+    for (position, PromiseTest { row, .. }) in tests.iter().enumerate() {
+        // Events that the description does not show are no feature that the store lacks.
+        if !matches!(row.result.lacks, None | Some(Feature::Events(_))) {
+            continue;
+        }
+        applicable.push(position);
+        if row.needs_control {
+            controlled.push(position);
+        }
+        if row.rule.must_stage || row.is_powerless {
+            groups.push(vec![position]);
+        }
+    }
     if applicable.is_empty() {
         return (PromiseState::NotApplicable, Some(0));
     }
+    groups.extend([controlled, applicable]);
 
-    // Each of these groups needs a pass.
-    let essential = applicable.iter().filter(|test| row(test).rule.must_stage || row(test).is_powerless);
-    let controlled: Vec<_> = applicable.iter().copied().filter(|test| row(test).needs_control).collect();
-    for group in essential.map(std::slice::from_ref).chain([&controlled[..], &applicable]) {
-        if !group.is_empty() && group.iter().all(|test| row(test).result.state != TestState::Passed) {
+    let state = |position: usize| tests[position].row.result.state;
+    for group in groups.into_iter().filter(|group| !group.is_empty()) {
+        if group.iter().all(|&test| state(test) != TestState::Passed) {
             // A test that has run says more than one that was skipped.
-            let rank = |test: &usize| (row(test).result.state == TestState::Skipped, row(test).result.state);
-            return (PromiseState::NotTested, group.iter().copied().min_by_key(rank));
+            let obstacle =
+                group.into_iter().min_by_key(|&test| (state(test) == TestState::Skipped, state(test)));
+            return (PromiseState::NotTested, obstacle);
         }
     }
     (PromiseState::Held, None)
@@ -206,7 +229,7 @@ impl PromiseResult {
         results.any(|result| result.state == TestState::Passed && result.is_without_syncs)
     }
 
-    /// Whether its tests have run and have shown something.
+    /// Whether the promise's own tests have run and have shown something.
     pub(crate) fn is_tested(&self) -> bool {
         matches!(self.state_by_tests, PromiseState::Held | PromiseState::Broken)
     }
@@ -216,7 +239,7 @@ impl PromiseResult {
 mod tests {
     use super::*;
     use crate::series::journal::tally::Tally;
-    use crate::series::kinds::Skip;
+    use crate::series::kinds::{Skip, verdict};
     use crate::series::suite::Test;
     use crate::spec::test_file::{Control, Rule};
 
@@ -237,7 +260,8 @@ mod tests {
         tally.control.outcome = word.ends_with('+').then_some(ControlOutcome::Caught);
         let control = word.ends_with(['+', '-']).then(|| Control::ForgetsAt(String::new()));
         let rule = Rule { must_stage: word.ends_with('!'), ..Rule::default() };
-        let row = Test { control, rules: vec![rule], ..Test::default() }.results_of(&tally).remove(0);
+        let row =
+            verdict::results_of(&Test { control, rules: vec![rule], ..Test::default() }, &tally).remove(0);
         PromiseTest { case: String::new(), row, is_excused: word.starts_with("excused") }
     }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use evidence::Evidence;
 use flate2::read::GzDecoder;
 
+use super::control;
 use super::judge::judge;
 use super::test_evidence::{CheckedRun, TestEvidence};
 use crate::plan::Plan;
@@ -86,7 +87,8 @@ fn recorded_runs_get_the_expected_results() {
         };
 
         if run.plan.is_control {
-            let tally = own.judge_control(run.checked(), &own.sabotage(&run.evidence.history));
+            let tally =
+                control::judge_run(own, run.checked(), &control::sabotage(own, &run.evidence.history));
             text += &format!("  {:?}, and also caught for {:?}\n", tally.outcome, tally.also_caught);
         } else {
             text += &results(own, Some(TestEvidence::whole(run.checked())));

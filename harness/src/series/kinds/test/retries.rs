@@ -1,6 +1,8 @@
 //! Decides what follows a run that has not staged its test: another seed, another election timeout, or
 //! nothing.
 
+use std::collections::BTreeMap;
+
 use evidence::history::script::FailureCause;
 
 use crate::plan::Timeout;
@@ -67,25 +69,33 @@ pub(super) fn remedy(cause: FailureCause) -> (Remedy, &'static str) {
 
 /// Whether these attempts show that no other run will stage their test.
 pub(super) fn are_hopeless(attempts: &[Attempt]) -> bool {
-    let at_same_step = |one: &Attempt| attempts.iter().filter(|other| other.step == one.step).count();
-    let at_one_step = attempts.iter().filter(|attempt| attempt.step.is_some()).map(at_same_step).max();
-    attempts.iter().any(|attempt| attempt.remedy == Remedy::Nothing)
-        || at_one_step.is_some_and(|runs| runs >= SAME_STEP_MAX && 2 * runs > attempts.len())
+    let mut runs_by_step = BTreeMap::new();
+    for step in attempts.iter().filter_map(|attempt| attempt.step) {
+        *runs_by_step.entry(step).or_insert(0) += 1;
+    }
+    let runs = runs_by_step.into_values().max().unwrap_or(0);
+    let fails_at_one_step = runs >= SAME_STEP_MAX && 2 * runs > attempts.len();
+    fails_at_one_step || attempts.iter().any(|attempt| attempt.remedy == Remedy::Nothing)
 }
 
 /// The timeout of the next run: the one at which the fewest runs have failed for a cause that calls for
 /// another. Among equals, each gets two seeds in turn, because a back-off can also look like chance.
 pub(super) fn next_timeout(attempts: &[Attempt]) -> Timeout {
-    let has_expired_call = attempts.iter().any(|attempt| attempt.remedy == Remedy::ShorterTimeout);
-    let tried = |&timeout: &Timeout| {
-        let own = attempts.iter().filter(|attempt| attempt.timeout == timeout);
-        let in_vain =
-            own.clone().filter(|attempt| attempt.step.is_some() && attempt.remedy != Remedy::AnotherSeed);
-        (in_vain.count(), own.count() / 2)
+    let mut timeouts = vec![Timeout::Usual, Timeout::Long];
+    if attempts.iter().any(|attempt| attempt.remedy == Remedy::ShorterTimeout) {
+        timeouts.insert(0, Timeout::Short);
+    }
+
+    let rank = |&timeout: &Timeout| {
+        let mut runs = 0;
+        let mut in_vain = 0;
+        for attempt in attempts.iter().filter(|attempt| attempt.timeout == timeout) {
+            runs += 1;
+            in_vain += usize::from(attempt.step.is_some() && attempt.remedy != Remedy::AnotherSeed);
+        }
+        (in_vain, runs / 2)
     };
-    let timeouts =
-        has_expired_call.then_some(Timeout::Short).into_iter().chain([Timeout::Usual, Timeout::Long]);
-    timeouts.min_by_key(tried).unwrap_or_default()
+    timeouts.into_iter().min_by_key(rank).unwrap_or_default()
 }
 
 #[cfg(test)]

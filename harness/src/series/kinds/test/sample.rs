@@ -39,7 +39,7 @@ fn sample_of(entries: &[Entry]) -> Result<Vec<bool>> {
     let mut combinations = Vec::new();
     for (entry, test) in entries.iter().filter_map(|entry| Some((entry, entry.test()?))) {
         let cases = entry.cases(0)?;
-        let prospects: Vec<_> = (0..cases.len()).map(|side| test.prospect(&cases, side)).collect();
+        let prospects: Vec<_> = (0..cases.len()).map(|side| prospect(test, &cases, side)).collect();
         combinations.push((test.combination.as_deref().unwrap_or_default(), prospects));
     }
 
@@ -53,18 +53,16 @@ fn sample_of(entries: &[Entry]) -> Result<Vec<bool>> {
     Ok(chosen)
 }
 
-impl Test {
-    fn prospect(&self, cases: &[Case], side: usize) -> Prospect {
-        if self.can_run(cases, side, true).is_err() {
-            return Prospect::Skipped;
-        }
-        let needs_disks = skip::scenarios(&cases[side]).iter().any(|scenario| scenario.needs(Needs::Disks));
-        let needs_calibration =
-            self.needs_lease() || self.features.iter().any(|&feature| feature != StoreFeature::Snapshots);
-        if needs_calibration || (needs_disks && !self.allows_kills()) {
-            Prospect::Possible
-        } else {
-            Prospect::Certain
-        }
+fn prospect(test: &Test, cases: &[Case], side: usize) -> Prospect {
+    if test.can_run(cases, side, true).is_err() {
+        return Prospect::Skipped;
+    }
+    let needs_disks = skip::scenarios(&cases[side]).iter().any(|scenario| scenario.needs(Needs::Disks));
+    let needs_calibration =
+        test.needs_lease() || test.features.iter().any(|&feature| feature != StoreFeature::Snapshots);
+    if needs_calibration || (needs_disks && !test.allows_kills()) {
+        Prospect::Possible
+    } else {
+        Prospect::Certain
     }
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use checkers::{Finding, Violation};
-use evidence::history::script::{ScriptEntry, StepOutcome};
-use evidence::history::{Event, FaultAction, FaultEffect, Receipt, RunStage, Time};
+use evidence::history::script::{ScriptEntry, ScriptEvent, StepOutcome};
+use evidence::history::{Event, FaultAction, FaultEffect, History, Receipt, RunStage, Time};
 use evidence::timeline::{Counter, Timeline};
 use evidence::{Evidence, script};
 
@@ -25,7 +25,7 @@ pub(crate) struct CheckedRun<'a> {
     pub plan: &'a Plan,
     pub evidence: &'a Evidence,
     pub findings: &'a [Finding],
-    /// May be empty, unless a rule [needs them](Test::needs_steps).
+    /// May be empty, unless a rule [needs them](needs_steps).
     pub steps: &'a [StepRecord],
     pub counters: &'a BTreeMap<String, f64>,
 }
@@ -38,13 +38,13 @@ pub(super) struct TestEvidence<'a> {
     pub findings: &'a [Finding],
     /// The violations that count against the test, each with the name of its checker.
     pub violations: Vec<(&'a str, &'a Violation)>,
-    /// The time from the start of its scripts to their ending.
+    /// The time from the start of the test's scripts to their ending.
     pub period: Range<Time>,
     pub steps: &'a [StepRecord],
-    /// The events of its scripts, and those of its ending.
+    /// The events of the test's scripts, and those of the test's ending.
     pub script: &'a [ScriptEntry],
     pub ending: &'a [ScriptEntry],
-    /// The numbers of its faults within the run.
+    /// The numbers that the test's faults have within the run.
     pub injections: Range<usize>,
     /// How often each event that a rule can need has occurred.
     pub counts: BTreeMap<String, u64>,
@@ -73,16 +73,12 @@ impl<'a> TestEvidence<'a> {
         Self { plan, evidence, findings, violations, period, steps, script, ending, injections, counts }
     }
 
-    /// The evidence of each test in a valid run that [joins](crate::plan::Planner::join) these `plans`.
+    /// The evidence of each test in a valid run that [joins](crate::plan::shared::join) these `plans`.
     /// `None` if a step of the test has failed or was never reached. Such a test is repeated alone.
     pub(super) fn parts(run: CheckedRun<'a>, plans: &'a [Plan]) -> Vec<Option<Self>> {
+        assert_eq!(plans.len(), run.plan.sharers.len(), "each test of the run has its own plan");
         let history = &run.evidence.history;
-        let lengths: Vec<_> = script::by_script(history).map(<[_]>::len).collect();
-        // Where the nth script begins. All that have not begun do so at the end.
-        let start = |nth: usize| history.script().len() - lengths.iter().skip(nth).sum::<usize>();
-        let entries = |scripts: Range<usize>| &history.script()[start(scripts.start)..start(scripts.end)];
-        let final_reads = history.stage_start(RunStage::FinalReads).unwrap_or(0);
-        let time = |nth: usize| history.script().get(start(nth)).map_or(final_reads, |entry| entry.time);
+        let scripts = Scripts::new(history);
         let step_at = |time: Time| run.steps.partition_point(|step| history.time_of(step.at_ns) < time);
 
         let mut parts = Vec::new();
@@ -90,20 +86,21 @@ impl<'a> TestEvidence<'a> {
         let mut first = 0;
         let mut injections = 0..0;
         for plan in plans {
+            // These are positions in the joint schedule. The script between two tests belongs to the earlier
+            // one.
             let ending = first + plan.schedule.0.iter().filter(|script| !script.is_ending).count();
             let end = first + plan.schedule.0.len();
-            // The script between two tests belongs to the earlier one.
             let next = (end + 1).min(run.plan.schedule.0.len());
-            let period = time(first)..time(ending);
+            let period = scripts.start(first)..scripts.start(ending);
             injections = injections.end..injections.end + plan.schedule.injections().count();
 
-            let is_complete = next <= lengths.len() && has_kept_to_script(entries(first..next));
+            let is_complete = next <= scripts.begun() && has_kept_to_script(scripts.events(first..next));
             parts.push(is_complete.then(|| Self {
                 plan,
                 period: period.clone(),
-                steps: &run.steps[step_at(period.start)..step_at(time(end))],
-                script: entries(first..ending),
-                ending: entries(ending..end),
+                steps: &run.steps[step_at(period.start)..step_at(scripts.start(end))],
+                script: scripts.events(first..ending),
+                ending: scripts.events(ending..end),
                 injections: injections.clone(),
                 ..Self::whole(run)
             }));
@@ -147,33 +144,62 @@ impl<'a> TestEvidence<'a> {
     }
 }
 
+/// Finds the scripts of a schedule in a history, by their positions. A script that has not begun counts as
+/// an empty one at the end of the run.
+struct Scripts<'a> {
+    history: &'a History,
+    /// For each script that has begun, the position of its first event among those of all scripts.
+    firsts: Vec<usize>,
+}
+
+impl<'a> Scripts<'a> {
+    fn new(history: &'a History) -> Self {
+        let events = history.script();
+        let is_start = |&position: &usize| matches!(events[position].event, ScriptEvent::Script(_));
+        Self { history, firsts: (0..events.len()).filter(is_start).collect() }
+    }
+
+    fn begun(&self) -> usize {
+        self.firsts.len()
+    }
+
+    fn start(&self, script: usize) -> Time {
+        match self.firsts.get(script) {
+            Some(&first) => self.history.script()[first].time,
+            None => self.history.stage_start(RunStage::FinalReads).unwrap_or(0),
+        }
+    }
+
+    fn events(&self, scripts: Range<usize>) -> &'a [ScriptEntry] {
+        let events = self.history.script();
+        let first = |script: usize| self.firsts.get(script).copied().unwrap_or(events.len());
+        &events[first(scripts.start)..first(scripts.end)]
+    }
+}
+
 fn has_kept_to_script(entries: &[ScriptEntry]) -> bool {
     script::steps(entries)
         .all(|(_, step)| !step.has_left_script() && step.outcome != StepOutcome::Interrupted)
 }
 
-impl Test {
-    /// Whether the test may share a cluster. A control must repeat the conditions of its test, so both run
-    /// alone. So does a test marked `must-stage`, because only a new cluster has low terms, short logs and
-    /// nodes that have never restarted.
-    pub(super) fn can_share(&self) -> bool {
-        self.control.is_none() && self.rules.iter().all(|rule| !rule.must_stage && rule.has_dated_evidence())
-    }
-
-    pub(crate) fn needs_steps(&self) -> bool {
-        self.rules.iter().any(|rule| rule.situations().next().is_some())
-    }
+/// Whether the test may share a cluster. A control must repeat the conditions of its test, so both run
+/// alone. So does a test marked `must-stage`, because only a new cluster has low terms, short logs and
+/// nodes that have never restarted.
+pub(super) fn can_share(test: &Test) -> bool {
+    test.control.is_none() && test.rules.iter().all(|rule| !rule.must_stage && has_dated_evidence(rule))
 }
 
-impl Rule {
-    /// Whether all that the rule needs can be told from what other tests have done in the same run.
-    fn has_dated_evidence(&self) -> bool {
-        let is_dated = |name: &String| match name.parse::<Situation>() {
-            Ok(situation) => situation.survives_sharing(),
-            Err(_) => name == COMPARED_REPLICAS || Counter::find(name).is_some(),
-        };
-        let mut checkers = self.targets().map(|target| target.checker);
-        self.needs.iter().all(is_dated)
-            && checkers.all(|checker| checker.is_some_and(|checker| checker.occasions().is_some()))
-    }
+pub(crate) fn needs_steps(test: &Test) -> bool {
+    test.rules.iter().any(|rule| rule.situations().next().is_some())
+}
+
+/// Whether all that the rule needs can be told from what other tests have done in the same run.
+fn has_dated_evidence(rule: &Rule) -> bool {
+    let is_dated = |name: &String| match name.parse::<Situation>() {
+        Ok(situation) => situation.survives_sharing(),
+        Err(_) => name == COMPARED_REPLICAS || Counter::find(name).is_some(),
+    };
+    let mut checkers = rule.targets().map(|target| target.checker);
+    rule.needs.iter().all(is_dated)
+        && checkers.all(|checker| checker.is_some_and(|checker| checker.occasions().is_some()))
 }

@@ -5,6 +5,7 @@
 
 use serde::Serialize;
 
+use super::control;
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{ControlOutcome, TestResult, TestResults, TestState};
 use crate::series::kinds::CaseOutcome;
@@ -26,7 +27,7 @@ pub(crate) struct RuleResult {
     /// What a control has shown about this rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control: Option<ControlOutcome>,
-    /// Whether a control aims at this rule. That is the first rule of its test.
+    /// Whether a control aims at this rule. A control aims at the first rule of its test.
     #[serde(skip)]
     pub needs_control: bool,
     /// True if the test passed, but never detected the fault of its control.
@@ -42,59 +43,57 @@ pub(crate) struct RuleResult {
     pub misses: u64,
 }
 
-impl Test {
-    /// The results of the rules if all pass that are not `skipped`.
-    pub(crate) fn results_at_best(&self, skipped: &TestResults) -> Vec<RuleResult> {
-        let mut tally = Tally { test_results: skipped.clone(), ..Tally::default() };
-        tally.control.outcome = Some(ControlOutcome::Caught);
-        for rule in &self.rules {
-            tally.test_results.entry(rule.statement.clone()).or_insert(TestState::Passed.because(""));
+/// The results of the rules if all pass that are not `skipped`.
+pub(crate) fn results_at_best(test: &Test, skipped: &TestResults) -> Vec<RuleResult> {
+    let mut tally = Tally { test_results: skipped.clone(), ..Tally::default() };
+    tally.control.outcome = Some(ControlOutcome::Caught);
+    for rule in &test.rules {
+        tally.test_results.entry(rule.statement.clone()).or_insert(TestState::Passed.because(""));
+    }
+    results_of(test, &tally)
+}
+
+/// The results of the rules in a case with these runs.
+pub(crate) fn results_of(test: &Test, tally: &Tally) -> Vec<RuleResult> {
+    test.rules.iter().map(|rule| result_of(test, rule, tally)).collect()
+}
+
+fn result_of(test: &Test, rule: &Rule, tally: &Tally) -> RuleResult {
+    let result = tally.test_results.get(&rule.statement).cloned();
+    let mut result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
+
+    let own_control = test.control.as_ref().filter(|_| *rule == test.rules[0]);
+    let control = match own_control {
+        Some(_) => tally.control.outcome,
+        None => tally.control.also_caught.contains(&rule.statement).then_some(ControlOutcome::Caught),
+    };
+    let undetected = own_control.filter(|_| control.is_none() && result.state == TestState::Passed);
+    match undetected {
+        Some(control) if tally.control.runs >= SEEDS_FOR_ADVICE => {
+            result = TestState::NotStaged.because(control::advice(control));
         }
-        self.results_of(&tally)
+        Some(_) => {
+            result = TestState::AwaitsControl.because("it has passed, but its control has not ended");
+        }
+        None => {}
     }
 
-    /// The results of the rules in a case with these runs.
-    pub(crate) fn results_of(&self, tally: &Tally) -> Vec<RuleResult> {
-        self.rules.iter().map(|rule| self.result_of(rule, tally)).collect()
-    }
-
-    fn result_of(&self, rule: &Rule, tally: &Tally) -> RuleResult {
-        let result = tally.test_results.get(&rule.statement).cloned();
-        let mut result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
-
-        let own_control = self.control.as_ref().filter(|_| *rule == self.rules[0]);
-        let control = match own_control {
-            Some(_) => tally.control.outcome,
-            None => tally.control.also_caught.contains(&rule.statement).then_some(ControlOutcome::Caught),
-        };
-        let undetected = own_control.filter(|_| control.is_none() && result.state == TestState::Passed);
-        match undetected {
-            Some(control) if tally.control.runs >= SEEDS_FOR_ADVICE => {
-                result = TestState::NotStaged.because(control.advice());
-            }
-            Some(_) => {
-                result = TestState::AwaitsControl.because("it has passed, but its control has not ended");
-            }
-            None => {}
-        }
-
-        // A report shows only the rule that was really tested.
-        let weaker = rule.without_syncs.as_ref().filter(|_| result.is_without_syncs);
-        let statement = weaker.unwrap_or(&rule.statement).clone();
-        let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
-        let is_rule_broken = symptoms
-            .any(|symptom| symptom.is_assertion() && rule.measured_by.as_ref() == Some(&symptom.identity));
-        RuleResult {
-            rule: Rule { statement, without_syncs: None, ..rule.clone() },
-            result,
-            is_rule_broken,
-            control,
-            needs_control: own_control.is_some(),
-            is_powerless: undetected.is_some(),
-            test: self.test.clone(),
-            is_combination: self.combination.is_some(),
-            misses: tally.attempts.len() as u64,
-        }
+    // A report shows only the rule that was really tested.
+    let weaker = rule.without_syncs.as_ref().filter(|_| result.is_without_syncs);
+    let statement = weaker.unwrap_or(&rule.statement).clone();
+    let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
+    let is_rule_broken = symptoms
+        .any(|symptom| symptom.is_assertion() && rule.measured_by.as_ref() == Some(&symptom.identity));
+    RuleResult {
+        rule: Rule { statement, without_syncs: None, ..rule.clone() },
+        result,
+        is_rule_broken,
+        control,
+        needs_control: own_control.is_some(),
+        is_powerless: undetected.is_some(),
+        test: test.test.clone(),
+        is_combination: test.combination.is_some(),
+        misses: tally.attempts.len() as u64,
     }
 }
 

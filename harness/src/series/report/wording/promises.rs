@@ -76,7 +76,7 @@ impl SeriesSummary {
     }
 }
 
-/// What its tests and its control have shown, or why they have not.
+/// What the tests and the control of a promise have shown, or why they have shown nothing.
 fn note(promise: &PromiseResult) -> String {
     match (promise.state, promise.obstacle()) {
         (PromiseState::NotApplicable, Some(test)) => test.row.result.reason.clone() + &unselected(promise),

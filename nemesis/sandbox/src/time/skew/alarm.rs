@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::time::child::WaitRestarter;
 
-/// After it has rung, it rings again at this interval, in case the signal has met a paused process.
+/// The alarm rings again at this interval, in case the signal has met a paused process.
 const REPETITION: Duration = Duration::from_millis(50);
 
 /// A thread that restarts all waits at a given time. A wait whose deadline has passed then times out. The

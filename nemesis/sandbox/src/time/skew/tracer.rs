@@ -85,7 +85,7 @@ pub(crate) struct TracedThread {
     old_timer: Option<Timer>,
     /// What the timeouts of sockets need when the current call returns.
     socket_call: Option<Unfinished>,
-    /// The addresses of its vDSO, once they were needed.
+    /// The addresses of the process's vDSO, once they were needed.
     vdso: Option<Range<u64>>,
     /// Whether the thread is in an exec system call that has already loaded the new program but has not
     /// returned yet.

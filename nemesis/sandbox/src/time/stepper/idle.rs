@@ -98,7 +98,7 @@ pub(super) struct Process {
     /// Whether it has called exec itself. A child can do so before the stepper handles the fork of its
     /// parent.
     pub has_executed: bool,
-    /// Whether it has set up an io_uring, whose workers are threads that no tracer sees.
+    /// Whether the process has set up an io_uring, whose workers are threads that no tracer sees.
     pub has_ring: bool,
     /// The clock that counts its CPU time.
     clock: Option<ClockId>,
