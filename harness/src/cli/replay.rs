@@ -15,7 +15,7 @@ use super::locations::Locations;
 use super::single_run::{SingleRun, with_derived_expectations};
 use crate::exit::Exit;
 use crate::failures::Occurrence;
-use crate::plan::{changes, fallback_notice};
+use crate::plan::{fallback_notice, overrides};
 use crate::report::{self, labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::local::LocalSystem;
@@ -111,7 +111,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     if !stays_stepped && mode.is_none() && (was_stepped || plans.sought.has_other_mode) {
         print_labelled("mode", &fallback_notice("it was stepped, but is replayed", &plans.targeted)?);
     }
-    let changes = changes::differing(&plans.recorded, &settings);
+    let changes = overrides::differing(&plans.recorded, &settings);
     if changes != settings {
         print_progress("the record already has some of these options");
     }

@@ -1,15 +1,16 @@
-//! Derives a control from the script of its test: the same lines, and one fault that Raft does not tolerate.
+//! Derives a control from the script of its test, by planting one fault that Raft does not tolerate: a node
+//! forgets what it has synced, or the leader's clock is far slower than the test has made it.
 //!
-//! A correct store must fail the control. If a store passes, the test could not have found its bug on that
-//! store either.
+//! A correct store must fail the control, or notice the damage. If it simply passes, the test could not have
+//! found its bug on that store either. The plan does not say so: a control has the expectations of its test,
+//! and `series/kinds/test/control.rs` judges its run.
 
 use nemesis::faults::{CLOCK_RATE, Fault, LOST_WRITE, Needs, POWER_LOSS, Params, ROLLBACK};
 use nemesis::script::{Condition, Injection, Instruction, Script, StepCommand};
 use nemesis::targets::Target;
 use systems::error::{Error, Result};
 
-use super::{Plan, Planner, Purpose};
-use crate::spec::left_out::LeftOut;
+use super::{Plan, Planner, SchedulePurpose};
 use crate::spec::test_file::Control;
 
 /// A slow clock makes a lease last for this number of election timeouts.
@@ -32,7 +33,7 @@ pub(crate) fn plan(planner: &Planner, control: &Control, seed: u64) -> Result<Pl
     }
 
     let plan = Plan { is_control: true, ..planner.without_faults(seed) };
-    planner.complete(plan, schedule, &Purpose::Control, &LeftOut::default())
+    planner.complete(plan, schedule, &SchedulePurpose::Control, &test.left_out)
 }
 
 /// Makes the targets of the crash at this position forget all that they have stored since the last crash or
@@ -52,27 +53,23 @@ fn forget_at(script: &mut Script, position: usize) -> Result<()> {
     } else {
         planted(&ROLLBACK, &[("only", "down")], prepared)?
     };
-    let amnesia = script.insert(after_last_sync(script, position), amnesia).faults;
+    let start = after_last_durable_point(script, position);
+    script.make_heals_explicit(start..position);
+    let amnesia = script.insert(start, amnesia).faults;
 
     // One heal ends faults in the order of their injections, so the amnesia ends while its nodes are down.
-    for step in script.steps_mut() {
-        if let Instruction::Heal(healed) = step
-            && healed.contains(&crash)
-        {
-            healed.extend(&amnesia);
-        }
-    }
+    script.heal_together(crash, &amnesia);
     Ok(())
 }
 
-/// The position after the last written line before `end` that crashes or syncs a node, or else 0.
-fn after_last_sync(script: &Script, end: usize) -> usize {
-    let is_sync = |position: usize| match &script[position] {
+/// The position after the last written line before `end` that takes a node down or syncs it, or else 0.
+fn after_last_durable_point(script: &Script, end: usize) -> usize {
+    let is_durable_point = |position: usize| match script[position].unmarked() {
         Instruction::Inject(injection) => injection.fault.takes_down,
         other => matches!(other, Instruction::StepCommand(StepCommand::Sync(_))),
     };
     let mut lines = script.written_lines().into_iter().map(|(positions, _)| positions);
-    lines.rfind(|line| line.end <= end && line.clone().any(is_sync)).map_or(0, |line| line.end)
+    lines.rfind(|line| line.end <= end && line.clone().any(is_durable_point)).map_or(0, |line| line.end)
 }
 
 /// Slows the leader's clock down at this position, in place of the script's own clock fault. With an earlier
@@ -82,7 +79,7 @@ fn slow_down_at(script: &mut Script, position: usize, rate_percent: u64) -> Resu
     script.insert(position, planted(&CLOCK_RATE, &settings, Target::Leader)?);
 
     if let Some(own) = (0..position).find(|&earlier| script[earlier].needs(Needs::Clocks)) {
-        let has_wait = script[own + 1].awaits(&Condition::Injected);
+        let has_wait = script.get(own + 1).is_some_and(|next| next.awaits(&Condition::Injected));
         script.remove(own..=own + usize::from(has_wait));
     }
     Ok(())

@@ -5,7 +5,7 @@
 //! an error. Options that a scenario or the caller only prefers are dropped if they are impossible.
 //!
 //! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A
-//! planted bug does not change the schedule, so a run and its control get the same faults.
+//! planted bug does not change the schedule, so a run gets the same faults with and without `--bug`.
 
 use evidence::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
@@ -16,7 +16,7 @@ use systems::{Settings, fetch};
 
 use super::consent::Admitted;
 use super::context::{ChosenBy, FaultSupport, ScheduleContext};
-use super::expectations::{self, Purpose};
+use super::expectations::{self, SchedulePurpose};
 use super::options::{FaultSource, resolve};
 use super::validate::check_script;
 use super::{Calibration, Plan, Trial, endings, maintenance, random, scenarios};
@@ -55,7 +55,8 @@ pub struct Planner {
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
     pub(crate) given: RunSpec,
-    /// True if the runs perform a test, which must look at each node that it has damaged.
+    /// True if the runs must end with a look at each node that they have damaged. A series sets this for its
+    /// tests. The same steps under `--scenario` have the same expectations, but not that ending.
     pub(crate) is_for_test: bool,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
@@ -179,11 +180,11 @@ impl Planner {
     ///
     /// Fails if a fault or a scenario is not possible, for example because the time limit is too short.
     pub fn plan(&self, seed: u64) -> Result<Plan> {
-        self.plan_for(&Purpose::Ordinary, seed)
+        self.plan_for(&SchedulePurpose::Ordinary, seed)
     }
 
     /// Like [`plan`](Self::plan), for a run with another purpose.
-    pub(crate) fn plan_for(&self, purpose: &Purpose, seed: u64) -> Result<Plan> {
+    pub(crate) fn plan_for(&self, purpose: &SchedulePurpose, seed: u64) -> Result<Plan> {
         self.plan_among(&[self], seed, purpose)
     }
 
@@ -203,7 +204,7 @@ impl Planner {
 
     /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them
     /// allows.
-    pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64, purpose: &Purpose) -> Result<Plan> {
+    pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64, purpose: &SchedulePurpose) -> Result<Plan> {
         let plan = self.without_faults(seed);
         let mut plans = vec![plan.clone()];
         if sides.len() > 1 {
@@ -230,7 +231,7 @@ impl Planner {
         &self,
         mut plan: Plan,
         schedule: Schedule,
-        purpose: &Purpose,
+        purpose: &SchedulePurpose,
         left_out: &LeftOut,
     ) -> Result<Plan> {
         self.check(&plan, &schedule)?;
@@ -390,7 +391,7 @@ pub(super) fn with_schedule(
     mut plan: Plan,
     schedule: Schedule,
     source: &FaultSource,
-    purpose: &Purpose,
+    purpose: &SchedulePurpose,
 ) -> Plan {
     match source {
         FaultSource::Tour | FaultSource::Named(_) => {

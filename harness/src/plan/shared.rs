@@ -27,16 +27,17 @@ pub struct Sharer {
     pub test: String,
 }
 
-/// What tests must have in common to share a cluster.
+/// What tests must have in common to share a cluster. The series has further conditions, in
+/// `with_companions`: only first runs share one, so all have the usual election timeout.
 #[derive(PartialEq)]
-pub(crate) struct Setup {
+pub(crate) struct SharedOptions {
     /// A plan with only the options.
     options: Plan,
     has_faulty_disks: bool,
 }
 
-impl Setup {
-    /// Returns the setup of the planner's test; `None` if that test needs a run of its own.
+impl SharedOptions {
+    /// Returns the options of the planner's test; `None` if that test needs a run of its own.
     pub(crate) fn new(planner: &Planner) -> Option<Self> {
         let FaultSource::Named(scenarios) = &planner.source else { return None };
         // A part of a run shows only what its counters have at least gained.
@@ -53,8 +54,8 @@ impl Setup {
     }
 }
 
-/// Joins the plans of tests with the same [`Setup`]. `planner` is that of the first. Returns `None` if a
-/// later test must begin its run.
+/// Joins the plans of tests with the same [`SharedOptions`]. `planner` is that of the first. Returns `None`
+/// if a later test must begin its run.
 pub(crate) fn join(planner: &Planner, plans: &[Plan]) -> Option<Plan> {
     let first = plans.first()?;
     let between_tests = endings::between_tests(&planner.context(first));

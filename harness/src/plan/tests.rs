@@ -7,7 +7,7 @@ use systems::error::Result;
 use systems::program::Program;
 
 use super::consent::Admitted;
-use super::{Calibration, FaultSource, Kept, Plan, Planner, Trial, changes};
+use super::{Calibration, FaultSource, Kept, Plan, Planner, Trial, overrides};
 use crate::search::{self, Search};
 use crate::spec::{RunKind, RunSpec, Searching, scenario};
 
@@ -315,8 +315,8 @@ fn a_plan_with_other_settings_keeps_its_faults_and_expects_what_a_test_with_them
         "--recovery-limit 9s",
     ] {
         let changes = RunSpec::from_words(&format!("{options} --bug none")).expect(options);
-        assert_eq!(changes::differing(&recorded, &changes), changes);
-        let changed = changes::apply(&recorded, &changes, &kept).expect(options);
+        assert_eq!(overrides::differing(&recorded, &changes), changes);
+        let changed = overrides::apply(&recorded, &changes, &kept).expect(options);
         let drawn = plan(&format!("{common} {options}"), 1).expect(options);
         assert_eq!(changed.schedule, recorded.schedule, "{options}");
         assert_eq!(
@@ -326,12 +326,12 @@ fn a_plan_with_other_settings_keeps_its_faults_and_expects_what_a_test_with_them
         );
     }
     assert_eq!(
-        changes::differing(&recorded, &RunSpec::from_words("--pre-vote on").expect("options")),
+        overrides::differing(&recorded, &RunSpec::from_words("--pre-vote on").expect("options")),
         RunSpec::default()
     );
 
     let off = RunSpec::from_words("--pre-vote off").expect("options");
     let outage =
-        changes::apply(&recorded, &off, &Kept { outages: true, ..kept }).expect("raft-kv has the switch");
+        overrides::apply(&recorded, &off, &Kept { outages: true, ..kept }).expect("raft-kv has the switch");
     assert!(outage.expectations.exceptions.is_empty(), "the outage that is sought must not be excused");
 }

@@ -8,7 +8,7 @@ use nemesis::script::Schedule;
 use systems::error::{Error, Result};
 
 use super::consent::Admitted;
-use super::expectations::{Purpose, recorded};
+use super::expectations::{SchedulePurpose, recorded};
 use super::options::{FaultSource, RATE_PER_ELECTION, recovery_limit_ms, resolve};
 use super::planner::with_schedule;
 use super::{Calibration, Plan, Planner, Trial, timers, validate};
@@ -94,7 +94,7 @@ fn trial_plan(planner: &Planner, trial: Trial, mode: Mode, may_measure: bool) ->
     } else {
         let source = FaultSource::NONE;
         let plan = resolve(&programs, &spec, &RunSpec::default(), &source)?;
-        with_schedule(plan, Schedule::default(), &source, &Purpose::Calibration)
+        with_schedule(plan, Schedule::default(), &source, &SchedulePurpose::Calibration)
     };
 
     // Faulty disks make a run slower and need more CPU, and any run of a search may get them.
@@ -121,7 +121,7 @@ fn measuring_plan(planner: &Planner, programs: &Admitted<Plan>, trial: &RunSpec)
     let spec = RunSpec { rate: Some(1), time_limit: None, ..trial.clone() };
     let source = FaultSource::Named(MEASUREMENT.clone());
     let planner = Planner::for_programs(programs, &spec, source, planner.support).ok()?;
-    let plan = planner.plan_for(&Purpose::Calibration, 1).ok()?;
+    let plan = planner.plan_for(&SchedulePurpose::Calibration, 1).ok()?;
 
     // The timeouts may be several times as long as the description says.
     let limit_ms = plan.recovery_limit_ms.max(timers::boot_limit(&plan).as_millis() as u64 * 2);

@@ -17,7 +17,7 @@ use systems::program::Program;
 use crate::failures::{FaultNames, Reproduction};
 use crate::os::output::{Syntax, write_beside};
 use crate::plan::consent::Admitted;
-use crate::plan::{FaultSource, Plan, Planner, Purpose, expectations, machine, options, outline};
+use crate::plan::{FaultSource, Plan, Planner, SchedulePurpose, expectations, machine, options, outline};
 use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
 
 /// The name of the file in an example, and in the directory of `shrink`.
@@ -254,7 +254,7 @@ fn plan_with(
         return Err(Error::usage(format!("the scenario cannot have its option {option}")));
     }
 
-    let purpose = Purpose::Reproduction {
+    let purpose = SchedulePurpose::Reproduction {
         optional_faults: reproduction.optional_faults.clone(),
         is_drawn: reproduction.excuses_disruption,
         requires_steps,

@@ -6,7 +6,7 @@ use systems::error::Result;
 use super::local::Replacements;
 use super::replay::Sought;
 use crate::plan::consent::Admitted;
-use crate::plan::{Kept, Plan, changes, machine};
+use crate::plan::{Kept, Plan, machine, overrides};
 use crate::spec::{RunSpec, refuse_unused};
 
 /// Divides the options of `replay` into the programs and the settings. The mode is neither.
@@ -35,7 +35,7 @@ pub(crate) fn changed(plan: &Admitted<Plan>, changes: &RunSpec, sought: &Sought)
             Err(_) => {}
         }
     }
-    let changed = changes::apply(plan, changes, &kept)?;
+    let changed = overrides::apply(plan, changes, &kept)?;
     machine::check(&changed)?;
     plan.admit(changed)
 }

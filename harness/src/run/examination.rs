@@ -12,7 +12,7 @@ use super::calibrate::{Calibrated, Calibrator};
 use super::child::{RunResult, Runner};
 use crate::plan::consent::Admitted;
 use crate::plan::expectations::recorded;
-use crate::plan::{FaultSource, Plan, Planner, Purpose, Trial};
+use crate::plan::{FaultSource, Plan, Planner, SchedulePurpose, Trial};
 use crate::results::argument::Record;
 use crate::results::exact::Exactness;
 use crate::spec::{Mode, RunSpec, scenario};
@@ -27,7 +27,7 @@ pub(crate) fn plan_test_run(base: &Plan, spec: &RunSpec) -> Result<Admitted<Plan
     );
     let programs = Admitted::plan(base.clone(), true)?;
     let faults = FaultSource::Named(scenario::read("trial", &text)?);
-    programs.admit(Planner::with_programs(&programs, spec, faults)?.plan_for(&Purpose::Failover, 1)?)
+    programs.admit(Planner::with_programs(&programs, spec, faults)?.plan_for(&SchedulePurpose::Failover, 1)?)
 }
 
 /// Performs the runs that follow the test run.

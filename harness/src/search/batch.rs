@@ -17,8 +17,8 @@ use systems::error::{Error, Result};
 use super::capabilities::{Capabilities, Placement, USUAL_NODES, check_visit};
 use super::{Batch, Coverage, Grid, Queue, RunRequirements, Visit, background, options, variants};
 use crate::plan::{
-    ChosenBy, CoverageGoal, FaultSource, OMITTED, Plan, Planner, Purpose, RATE_PER_ELECTION, ScheduleContext,
-    endings, random, scenarios,
+    ChosenBy, CoverageGoal, FaultSource, OMITTED, Plan, Planner, RATE_PER_ELECTION, ScheduleContext,
+    SchedulePurpose, endings, random, scenarios,
 };
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;
@@ -158,7 +158,7 @@ impl Search {
         let scenario = scenario.as_deref();
         let Placement { nodes, wanted, plans } = self.capabilities.place(visit, scenario, &self.omitted)?;
         let is_stepped = (plans.len() == 1).then_some(plans[0].stepped);
-        if visit.combination.is_test() {
+        if visit.combination.has_variants() {
             // Many changes need step commands.
             let is_stepped = Some(plans[0].stepped);
             let setup = Setup { nodes, wanted: wanted.clone(), is_stepped, costly: Vec::new() };
@@ -207,7 +207,7 @@ impl Search {
         let visits = &batch.visits;
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
         let scenarios: Vec<_> = visits.iter().map(Visit::scenario).collect();
-        let has_variants = first.combination.is_test();
+        let has_variants = first.combination.has_variants();
         if let Some(scenario) = scenarios[0].clone().filter(|it| it.has_assertions() && !has_variants) {
             // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and
             // `--other-version` are meant for the other runs of the search, and could make this plan invalid.
@@ -263,7 +263,7 @@ impl Search {
         for name in &self.omitted {
             context.left_out.add(Omitted::Fault, name, OMITTED);
         }
-        let purpose = if has_variants { Purpose::Variants } else { Purpose::Ordinary };
+        let purpose = if has_variants { SchedulePurpose::Variants } else { SchedulePurpose::Ordinary };
         self.planner().complete(plan, schedule, &purpose, &context.left_out)
     }
 
@@ -327,7 +327,7 @@ impl Search {
         }
         drawn.retain(|option| *option != RunSpec::default() && self.capabilities.is_promised(option));
         let mut drawn: Vec<_> = drawn.iter().map(|option| wanted.over(option)).collect();
-        if first.combination.is_test() {
+        if first.combination.has_variants() {
             let (surroundings, has_load) = variants::draw_surroundings(rng);
             drawn.retain(|option| !has_load || option.cluster.param.is_none());
             drawn.extend(surroundings);
@@ -336,7 +336,8 @@ impl Search {
         let (mut chosen, _) = self.planner().allowed(needed, &drawn, allows_all);
 
         // A scenario that sets the load depends on it.
-        let has_own_load = wanted.workload.is_some() || wanted.rate.is_some() || first.combination.is_test();
+        let has_own_load =
+            wanted.workload.is_some() || wanted.rate.is_some() || first.combination.has_variants();
         if self.capabilities.chooses_workloads()
             && !first.is_basic
             && !has_own_load
@@ -424,7 +425,7 @@ fn complete_visit(
     script: &mut Script,
     has_disks: bool,
 ) -> usize {
-    if visit.combination.is_test() {
+    if visit.combination.has_variants() {
         return 0;
     }
     let own = script.injections().count();

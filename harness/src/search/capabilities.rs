@@ -29,7 +29,9 @@ pub(crate) fn open_trials(planner: &Planner) -> Result<Vec<Trial>> {
     let is_open = |trial: &Trial| match trial.nodes() {
         Some(nodes) => {
             planner.given.cluster.nodes.is_none()
-                && all.iter().any(|combination| combination.is_test() || combination.sizes().contains(&nodes))
+                && all
+                    .iter()
+                    .any(|combination| combination.has_variants() || combination.sizes().contains(&nodes))
         }
         None => *trial == Trial::Stepping && planner.given.mode.is_none(),
     };
@@ -206,7 +208,7 @@ impl Capabilities {
 
     /// The sizes that only the variants of a test can have.
     fn other_sizes(&self, combination: &Combination) -> Vec<Option<u16>> {
-        let is_open = combination.is_test() && self.planner.given.cluster.nodes.is_none();
+        let is_open = combination.has_variants() && self.planner.given.cluster.nodes.is_none();
         if is_open { variants::SIZES.map(Some).into() } else { Vec::new() }
     }
 
@@ -288,7 +290,7 @@ pub(super) fn check_visit(
         return random::tolerated(context, visit.combination.choices().unwrap_or_default()).map(drop);
     };
 
-    if visit.combination.is_test() {
+    if visit.combination.has_variants() {
         return variants::check(context, scenario);
     }
 
@@ -350,7 +352,7 @@ impl Space {
                 _ if !has_row => (Omitted::Scenario, &*combination.row),
                 Some(fault) if !self.has_fault_of(combination) => (Omitted::Fault, fault.name),
                 // The faults that a part of a test's combinations lack are named for the phases.
-                _ if combination.is_test() => continue,
+                _ if combination.has_variants() => continue,
                 _ => (Omitted::Scenario, &*combination.name),
             };
             if named.insert(name) {

@@ -179,9 +179,9 @@ impl Queue {
                 });
             }
         }
-        entries.sort_by_key(|entry| entry.combination.is_test());
+        entries.sort_by_key(|entry| entry.combination.has_variants());
         entries
-            .chunk_by_mut(|one, other| one.combination.is_test() == other.combination.is_test())
+            .chunk_by_mut(|one, other| one.combination.has_variants() == other.combination.has_variants())
             .for_each(limit_backlog);
 
         // Divide the combinations among the shards round-robin. Shards do not communicate and their machines
@@ -218,7 +218,7 @@ impl Queue {
     ) -> Batch {
         let waiting: Vec<_> = self.entries.iter().map(|entry| self.visit(entry, 0)).collect();
         let (tests, others): (Vec<_>, Vec<_>) =
-            waiting.into_iter().partition(|(_, entry, _)| entry.combination.is_test());
+            waiting.into_iter().partition(|(_, entry, _)| entry.combination.has_variants());
 
         let mut usual = self.batch(self.first_visits(&others), 0.0, requirements);
         if usual.is_empty() {

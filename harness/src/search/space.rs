@@ -164,7 +164,7 @@ pub(crate) struct Combination {
 enum Source {
     Named(Arc<Scenario>),
     /// The variants of a test, with their visits per round.
-    Test {
+    Variants {
         scenario: Arc<Scenario>,
         turns: f64,
     },
@@ -188,7 +188,7 @@ pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
             );
             selected.extend(all(system.further_groups().next().is_some()));
         } else if name == VARIANTS {
-            selected.extend(all(false).into_iter().filter(Combination::is_test));
+            selected.extend(all(false).into_iter().filter(Combination::has_variants));
         } else if name == OVERLAPPING || (name.contains('+') && !name.contains(['.', '/'])) {
             let all = all(true);
             selected.push(names::find("scenario", name, all.iter(), |known| &known.name)?.clone());
@@ -229,7 +229,7 @@ fn all(has_groups: bool) -> Vec<Combination> {
         for (own, scenario) in scenarios.iter().enumerate() {
             // Neighbouring tests and combinations are alike. Multiples of the golden ratio scatter them.
             let position = ((nth + own) as f64 * 0.618_034).fract();
-            let source = Source::Test { scenario: Arc::clone(scenario), turns };
+            let source = Source::Variants { scenario: Arc::clone(scenario), turns };
             all.push(Combination { name: scenario.name.clone(), row: (*test).to_owned(), position, source });
         }
     }
@@ -291,7 +291,7 @@ impl Combination {
         // Only the name of a test begins with a folder.
         self.name.contains('/').then(|| {
             let name = format!("{}{VARIED}", self.name);
-            let source = Source::Test { scenario: Arc::clone(scenario), turns: 1.0 };
+            let source = Source::Variants { scenario: Arc::clone(scenario), turns: 1.0 };
             Self { row: name.clone(), name, position: self.position, source }
         })
     }
@@ -303,8 +303,8 @@ impl Combination {
 
     pub(crate) fn kind(&self) -> RowKind {
         match self.source {
-            Source::Test { .. } if self.name != self.row => RowKind::Alternatives,
-            Source::Named(_) | Source::Test { .. } | Source::Random(_) => RowKind::Scenario,
+            Source::Variants { .. } if self.name != self.row => RowKind::Alternatives,
+            Source::Named(_) | Source::Variants { .. } | Source::Random(_) => RowKind::Scenario,
             Source::Generated { .. } => RowKind::Phase,
         }
     }
@@ -316,14 +316,14 @@ impl Combination {
     /// The scenario, unless it is generated.
     pub(crate) fn named(&self) -> Option<&Arc<Scenario>> {
         match &self.source {
-            Source::Named(scenario) | Source::Test { scenario, .. } => Some(scenario),
+            Source::Named(scenario) | Source::Variants { scenario, .. } => Some(scenario),
             Source::Random(_) | Source::Generated { .. } => None,
         }
     }
 
     /// Whether the scripts of the combination are variants of a test. Variants have runs of their own.
-    pub(super) fn is_test(&self) -> bool {
-        matches!(self.source, Source::Test { .. })
+    pub(super) fn has_variants(&self) -> bool {
+        matches!(self.source, Source::Variants { .. })
     }
 
     fn phase(&self) -> Option<&'static Phase> {
@@ -339,7 +339,7 @@ impl Combination {
     /// The sizes of clusters for which it is written; empty for any size from three on.
     pub(crate) fn sizes(&self) -> &[u16] {
         match &self.source {
-            Source::Named(scenario) | Source::Test { scenario, .. } => &scenario.nodes,
+            Source::Named(scenario) | Source::Variants { scenario, .. } => &scenario.nodes,
             Source::Random(_) => &[],
             Source::Generated { phase, fault, .. } if phase.nodes.is_empty() && fault.nodes_min > 3 => {
                 std::slice::from_ref(&fault.nodes_min)
@@ -366,7 +366,7 @@ impl Combination {
     /// scenario, these come from its unconditional lower bounds, as far as their counters can be read in the
     /// middle of a run.
     pub(crate) fn counters(&self) -> Vec<String> {
-        let Some(scenario) = self.named().filter(|_| !self.is_test()) else {
+        let Some(scenario) = self.named().filter(|_| !self.has_variants()) else {
             return self.phase().and_then(|phase| phase.counter.clone()).into_iter().collect();
         };
         let is_live = |name: &String| {
@@ -397,7 +397,7 @@ impl Combination {
             Source::Named(scenario) => {
                 ((&self.row, ""), scenario.repetitions().min(SCENARIO_TURNS_MAX) as f64)
             }
-            Source::Test { turns, .. } => ((&self.name, ""), *turns),
+            Source::Variants { turns, .. } => ((&self.name, ""), *turns),
             Source::Random(_) => ((&self.row, ""), OVERLAPPING_TURNS),
             Source::Generated { phase, family, .. } => {
                 ((&self.row, &family.name), phase.turns.unwrap_or(1.0) * family.turns.unwrap_or(1.0))
@@ -420,7 +420,7 @@ impl Combination {
 
     /// The options that a visit with this scenario prefers.
     pub(super) fn preference(&self, scenario: &Scenario) -> RunSpec {
-        if self.is_test() { variants::preferences(scenario) } else { scenario.prefers.clone() }
+        if self.has_variants() { variants::preferences(scenario) } else { scenario.prefers.clone() }
     }
 
     /// Adds the options of a load level to a preference of its phase, if that takes a load.

@@ -104,10 +104,10 @@ fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fau
 fn the_tests_get_half_of_the_runs_and_in_the_end_each_combination() {
     let mut search = Search::new(&Coverage::default(), 0, 1);
     let mut unvisited: BTreeSet<_> =
-        all().into_iter().filter(Combination::is_test).map(|test| test.name).collect();
+        all().into_iter().filter(Combination::has_variants).map(|test| test.name).collect();
     let mut runs_of_tests = 0;
     for run in 1..=500 {
-        let tests: Vec<_> = search.next().iter().map(|visit| visit.combination.is_test()).collect();
+        let tests: Vec<_> = search.next().iter().map(|visit| visit.combination.has_variants()).collect();
         assert!(tests.iter().all(|&is_test| is_test == tests[0]), "run {run} mixes tests with others");
         runs_of_tests += usize::from(tests[0]);
         search.run(1).iter().for_each(|(name, _)| _ = unvisited.remove(name));

@@ -27,6 +27,14 @@ fn the_heal_of_a_removed_fault_does_not_become_a_heal_of_all() {
 }
 
 #[test]
+fn a_heal_that_was_made_explicit_leaves_an_inserted_fault_alone() {
+    let mut edited = script("heal; partition n3; heal; kill n1; heal");
+    edited.make_heals_explicit(0..3);
+    edited.insert(0, script("pause n2"));
+    assert_eq!(edited, script("pause n2; partition n3; heal 2; kill n1; heal"));
+}
+
+#[test]
 fn only_the_waits_of_a_restart_concern_a_single_fault() {
     let waits = script(
         "pause n2; until injected within 1s; kill n1; until injected within 1s; heal 2; until healed within 1s",

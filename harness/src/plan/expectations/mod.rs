@@ -6,7 +6,7 @@
 //! chosen. The plan also states how soon a majority must [serve](service).
 //!
 //! Only this module makes the [`Expectations`] of a plan, and no code edits them afterwards. A caller that
-//! needs others names a [`Purpose`], or gets a new plan from [`recorded`].
+//! needs others names a [`SchedulePurpose`], or gets a new plan from [`recorded`].
 
 pub(crate) mod recorded;
 mod service;
@@ -29,7 +29,7 @@ use crate::spec::scenario::Scenario;
 
 /// What a run is for, as far as that changes what is expected of it.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Purpose {
+pub(crate) enum SchedulePurpose {
     /// The run does what its options say.
     #[default]
     Ordinary,
@@ -95,11 +95,11 @@ pub(super) fn of_options(plan: &Plan, operation_kinds: Vec<OpKind>) -> Expectati
 pub(super) fn of_run(
     plan: &Plan,
     source: &FaultSource,
-    purpose: &Purpose,
+    purpose: &SchedulePurpose,
     left_out: &mut LeftOut,
 ) -> Expectations {
     let is_drawn = !matches!(source, FaultSource::Named(_))
-        || matches!(purpose, Purpose::Reproduction { is_drawn: true, .. });
+        || matches!(purpose, SchedulePurpose::Reproduction { is_drawn: true, .. });
     let cluster = of_cluster(plan, is_drawn);
     let usual = match source {
         FaultSource::Named(scenarios) => of_named(plan, scenarios, cluster, left_out),
@@ -125,16 +125,21 @@ pub(super) fn of_shared_run(plan: &Plan) -> Expectations {
     }
 }
 
-fn for_purpose(plan: &Plan, purpose: &Purpose, usual: Expectations, left_out: &mut LeftOut) -> Expectations {
+fn for_purpose(
+    plan: &Plan,
+    purpose: &SchedulePurpose,
+    usual: Expectations,
+    left_out: &mut LeftOut,
+) -> Expectations {
     match purpose {
-        Purpose::Ordinary => usual,
-        Purpose::Test => Expectations { bounds: visible_bounds(&usual), ..usual },
-        Purpose::Control => Expectations {
+        SchedulePurpose::Ordinary => usual,
+        SchedulePurpose::Test => Expectations { bounds: visible_bounds(&usual), ..usual },
+        SchedulePurpose::Control => Expectations {
             about: format!("a control, in which the harness plants a bug; {}", usual.about),
             bounds: visible_bounds(&usual),
             ..usual
         },
-        Purpose::FaultsOnly => {
+        SchedulePurpose::FaultsOnly => {
             for bound in &usual.bounds {
                 left_out.add(
                     Omitted::Bound,
@@ -145,7 +150,7 @@ fn for_purpose(plan: &Plan, purpose: &Purpose, usual: Expectations, left_out: &m
             Expectations { bounds: Vec::new(), ..usual }
         }
         // In both, the cluster must still recover and be read.
-        Purpose::Variants | Purpose::Calibration => Expectations {
+        SchedulePurpose::Variants | SchedulePurpose::Calibration => Expectations {
             operation_kinds: Vec::new(),
             ok_operations_min: 1,
             faults: Vec::new(),
@@ -154,8 +159,8 @@ fn for_purpose(plan: &Plan, purpose: &Purpose, usual: Expectations, left_out: &m
             every_step: false,
             ..usual
         },
-        Purpose::Failover => Expectations { successor: true, ..usual },
-        Purpose::Reproduction { optional_faults, requires_steps, .. } => {
+        SchedulePurpose::Failover => Expectations { successor: true, ..usual },
+        SchedulePurpose::Reproduction { optional_faults, requires_steps, .. } => {
             let mut faults = usual.faults;
             faults.retain(|fault| !optional_faults.contains(&fault.name));
             // Of many scripts in a row, some find nothing to act on, as in the search that has drawn them.

@@ -20,7 +20,7 @@ use crate::plan::scenarios::draw_optional_lines;
 use crate::results::disk_use::DiskUse;
 
 /// A variant draws its number of changes from these.
-const CHANGES: [usize; 6] = [1, 1, 2, 2, 2, 3];
+const CHANGE_COUNTS: [usize; 6] = [1, 1, 2, 2, 2, 3];
 /// The steps between two changes, and those for which the faults of a change stay in force.
 const DISTANCES: [usize; 6] = [0, 0, 1, 2, 4, 8];
 const DURATIONS: [usize; 6] = [1, 2, 3, 5, 8, 99];
@@ -35,7 +35,7 @@ const MEANWHILE: &str = "until served\nwait 0.4";
 const TRIES: usize = 20;
 
 static FILE: LazyLock<ChangesFile> = LazyLock::new(|| {
-    toml::from_str(include_str!("../../../suites/scenarios/changes.toml")).expect("a test draws every change")
+    toml::from_str(include_str!("../../../suites/scenarios/changes.toml")).expect("a test parses this file")
 });
 
 #[derive(Deserialize)]
@@ -112,7 +112,7 @@ pub(super) fn apply(
     if editor.context.rng.random_bool(ENDS_EARLY) {
         editor.end_early();
     }
-    for _ in 0..editor.context.pick(&CHANGES) {
+    for _ in 0..editor.context.pick(&CHANGE_COUNTS) {
         let Some(drawn) = (0..TRIES).find_map(|_| editor.draw()) else { break };
         editor.insert(drawn);
     }
@@ -224,7 +224,8 @@ impl Editor<'_, '_> {
     }
 }
 
-/// Inserts drawn lines. Where the script holds all messages anyway, the lines lose their own `hold all`.
+/// Inserts drawn lines. `draw_optional_lines` has put a `hold all` in front of step commands, which is
+/// removed where the script holds all messages anyway.
 fn insert_under_hold(script: &mut Script, position: usize, mut lines: Script) -> Inserted {
     let holds_all =
         |injection: &Injection| injection.fault.needs == Needs::Steps && injection.target == Target::All;
@@ -285,18 +286,25 @@ mod tests {
     use crate::spec::scenario::Scenario;
 
     #[test]
-    fn the_lines_of_every_change_are_valid() {
+    fn every_change_is_valid() {
         for change in &FILE.changes {
+            assert!(change.weight > 0.0 && (0.0..=1.0).contains(&change.lasts), "{}", change.about);
+
             let operations = change.operations.iter().cloned();
             for operation in operations.chain(change.operations.is_empty().then(String::new)) {
                 let file = DiskUse { path: "*.log".to_owned(), operation };
                 let [node, other] = ["n1", "n2"].map(|node| node.parse().unwrap());
-                let lines = Cast { node, other, voters: vec![NodeId(3)], file }.fill(
-                    &[&*change.steps, &change.then, change.meanwhile.as_deref().unwrap_or(MEANWHILE)]
-                        .join("\n"),
-                );
-                Scenario::generate("", [].into(), Vec::new(), RunSpec::default(), &lines)
-                    .expect(&change.about);
+                let cast = Cast { node, other, voters: vec![NodeId(3)], file };
+
+                let meanwhile = change.meanwhile.as_deref().unwrap_or(MEANWHILE);
+                for lines in [&change.steps, &change.then, meanwhile] {
+                    // The hold in front of step commands would shift the numbers of the faults.
+                    assert!(!lines.lines().any(|line| line.starts_with("heal")), "{}", change.about);
+                    if !lines.is_empty() {
+                        Scenario::generate("", [].into(), Vec::new(), RunSpec::default(), &cast.fill(lines))
+                            .expect(&change.about);
+                    }
+                }
             }
         }
     }

@@ -43,7 +43,8 @@ pub(super) fn draw(context: &mut ScheduleContext<'_>, test: &Scenario) -> Script
         };
     }
 
-    // The rest of a script can still need a hold that was left out. Its variant then has only changes.
+    // Each line is possible alone, but together they may not be: a line can need a hold that was left out,
+    // for example. The variant then consists of its changes.
     let repetition = context.rng.random::<u32>().into();
     let mut script = scenarios::draw(context, &scenario, ChosenBy::Seed, repetition).unwrap_or_default();
     script.retain(|step| !is_only_for_test(step));
@@ -81,8 +82,8 @@ fn loosen(context: &ScheduleContext<'_>, step: &mut Instruction, factor: u64) {
     }
 }
 
-/// Whether a step only proves something to its test. A node that a change has taken down would even make the
-/// first three end the run.
+/// Whether a step only proves something to its test. The waits for recovery, rejoining and reading back
+/// would even end the run if a change has taken a node down.
 fn is_only_for_test(step: &Instruction) -> bool {
     matches!(
         step.unmarked(),

@@ -63,9 +63,9 @@ pub(super) fn draw_surroundings(rng: &mut Pcg64Mcg) -> ([RunSpec; 2], bool) {
 
 /// Fails with the reason why the run has no variants of a test.
 ///
-/// A variant leaves out the faults that its run does not allow, except for two. A test of joint consensus
-/// is pointless without its replacement of members. And step commands need `hold`, unless there is only
-/// one node, which has no messages to hold.
+/// A variant usually just leaves out a fault that its run does not allow. In two cases, the whole test is
+/// refused instead. A test of joint consensus is pointless without its replacement of members. And step
+/// commands need `hold`, unless there is only one node, which has no messages to hold.
 pub(super) fn check(context: &ScheduleContext<'_>, test: &Scenario) -> Result<()> {
     for line in test.lines.iter().flatten() {
         if let Line::Inject(Injection { fault, params, .. }, _) = line
@@ -92,12 +92,11 @@ fn check_raft(context: &ScheduleContext<'_>) -> Result<()> {
 
 /// Draws a variant of a test, with its ending. The name of the variant says what has changed.
 pub(super) fn draw(context: &mut ScheduleContext<'_>, test: &Scenario, disk_uses: &[DiskUse]) -> Script {
-    let mut fitted = fit::draw(context, test);
-    endings::remove_own_ending(&mut fitted);
+    let mut script = fit::draw(context, test);
+    endings::remove_own_ending(&mut script);
 
-    // After the insertion, a plain `heal` of the test no longer ends the faults of the changes.
-    let mut script = Script::default();
-    script.insert(0, fitted);
+    // A plain `heal` of the test would otherwise end the faults of the changes too.
+    script.make_heals_explicit(0..script.len());
     let mut clauses = changes::apply(context, &mut script, disk_uses);
     if endings::end_variant(context, &mut script) {
         clauses.push("in the end, all nodes restart".to_owned());

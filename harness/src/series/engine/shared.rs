@@ -17,7 +17,7 @@ use super::worker::{RunJob, Worker};
 use super::{count, draw, occurrences};
 use crate::failures::RunPurpose;
 use crate::plan::Plan;
-use crate::plan::shared::{self, Setup};
+use crate::plan::shared::{self, SharedOptions};
 use crate::reproduce::replay::Sought;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
@@ -45,7 +45,7 @@ pub(super) fn setups(worker: &Worker<'_>) -> Vec<Option<usize>> {
     let mut numbers = Vec::new();
     for prepared in worker.cases {
         let can_share = prepared.conduct.shares_cluster && prepared.skipped.is_empty();
-        let Some(setup) = prepared.planner().ok().filter(|_| can_share).and_then(Setup::new) else {
+        let Some(setup) = prepared.planner().ok().filter(|_| can_share).and_then(SharedOptions::new) else {
             numbers.push(None);
             continue;
         };

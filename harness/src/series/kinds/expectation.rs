@@ -6,7 +6,7 @@ use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Pairing, Priority,
     Progress, Questions,
 };
-use crate::plan::Purpose;
+use crate::plan::SchedulePurpose;
 use crate::series::journal::Shard;
 use crate::series::journal::tally::Tally;
 use crate::series::suite::{Entry, Expectation};
@@ -17,7 +17,7 @@ impl Questions for Expectation {
         let priority = if entry.is_self_test() { Priority::OneRunFirst } else { Priority::Ordinary };
         let is_measured = self.has_medians();
         let pairing = if is_measured { Pairing::WithinSystem } else { Pairing::None };
-        let purpose = if self.faults_only { Purpose::FaultsOnly } else { Purpose::Ordinary };
+        let purpose = if self.faults_only { SchedulePurpose::FaultsOnly } else { SchedulePurpose::Ordinary };
         Conduct { priority, purpose, pairing, is_measured, keeps_runs: is_measured, ..Conduct::default() }
     }
 

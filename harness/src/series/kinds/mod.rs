@@ -30,7 +30,7 @@ pub(crate) use test::{
     promises, test_evidence, verdict,
 };
 
-use crate::plan::{Plan, Planner, Purpose, Timeout};
+use crate::plan::{Plan, Planner, SchedulePurpose, Timeout};
 use crate::report::series::{Section, Table};
 use crate::results::findings::SavedFindings;
 use crate::results::run_dir::RunDir;
@@ -94,7 +94,7 @@ pub(crate) trait Questions {
 pub(crate) struct Conduct {
     pub priority: Priority,
     /// What the plans of the runs expect.
-    pub purpose: Purpose,
+    pub purpose: SchedulePurpose,
     /// The name that the test has in records.
     pub test: Option<String>,
     /// Whether the entry is worth a report even if none of the series' cases can run.

@@ -26,7 +26,7 @@ use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Priority, Progress,
     Questions, Readiness, Skip, skip,
 };
-use crate::plan::{Plan, Purpose, Timeout};
+use crate::plan::{Plan, SchedulePurpose, Timeout};
 use crate::results::steps;
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{Attempt, TestResults, TestState};
@@ -38,7 +38,7 @@ impl Questions for Test {
     fn conduct(&self, _: &Entry) -> Conduct {
         Conduct {
             priority: Priority::High,
-            purpose: Purpose::Test,
+            purpose: SchedulePurpose::Test,
             test: Some(self.test.clone()),
             reports_skips: true,
             tolerates_refusal: self.is_built_in || premises::suits_raft_kv(self),
