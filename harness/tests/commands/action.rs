@@ -57,6 +57,18 @@ fn night(run: u32) -> Json {
     listed(run, "nightly", "main", 1)
 }
 
+fn text(value: &Json) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The page of the wanted artifacts for which a query asks.
+fn page(artifacts: &Json, query: &str, is_wanted: impl Fn(&Json) -> bool) -> Vec<u8> {
+    let page: usize = query.rsplit('=').next().and_then(|page| page.parse().ok()).expect("a page");
+    let wanted: Vec<_> =
+        artifacts.as_array().expect("a list").iter().filter(|artifact| is_wanted(artifact)).collect();
+    json!({ "artifacts": wanted.chunks(100).nth(page - 1).unwrap_or_default() }).to_string().into_bytes()
+}
+
 /// Serves this list of artifacts, or refuses to list any.
 fn serve(artifacts: Option<Json>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -74,11 +86,27 @@ fn serve(artifacts: Option<Json>) -> String {
             let (status, body) = match (&parts[..], artifacts.as_ref().filter(|_| has_token)) {
                 (_, None) => (403, Vec::new()),
                 (["artifacts", query], Some(list)) => {
-                    let page: usize =
-                        query.rsplit('=').next().and_then(|page| page.parse().ok()).expect("a page");
-                    let all = list.as_array().expect("a list");
-                    let shown = all.chunks(100).nth(page - 1).unwrap_or_default();
-                    (200, json!({ "artifacts": shown }).to_string().into_bytes())
+                    let has_name =
+                        |artifact: &Json| query.starts_with(&format!("name={}&", text(&artifact["name"])));
+                    assert!(query.starts_with("name="), "the list of all artifacts can be huge");
+                    (200, page(list, query, has_name))
+                }
+                (["runs", id, "artifacts", query], Some(list)) => {
+                    (200, page(list, query, |artifact| text(&artifact["workflow_run"]["id"]) == *id))
+                }
+                (["workflows", "0", "runs", _], Some(list)) => {
+                    let ids = list
+                        .as_array()
+                        .expect("a list")
+                        .iter()
+                        .map(|artifact| &artifact["workflow_run"]["id"]);
+                    let own = ids.filter(|id| **id != 473 && id.as_u64() < Some(500));
+                    let first = json!(100);
+                    let runs: Vec<_> = own
+                        .chain([&first])
+                        .map(|id| json!({ "id": id, "run_attempt": 1, "status": "completed" }))
+                        .collect();
+                    (200, json!({ "workflow_runs": runs }).to_string().into_bytes())
                 }
                 (["runs", id], _) => {
                     (200, json!({ "workflow_id": u8::from(*id == "473") }).to_string().into_bytes())
@@ -132,7 +160,7 @@ fn a_current_cache_and_a_first_night_need_no_artifact() {
 #[apply(case)]
 fn what_the_cache_lacks_comes_from_the_artifacts_of_these_nights_on_this_branch() {
     let foreign = [listed(470, "nightly", "main", 2), listed(471, "nightly", "topic", 1), night(473)];
-    let first_page: Vec<_> = (600..700).map(|run| listed(run, "nightly.b", "main", 1)).collect();
+    let first_page: Vec<_> = (600..700).map(|run| listed(run, "nightly", "topic", 1)).collect();
     let unmerged = listed(420, "nightly-2of4", "main", 1);
     for (cached, own, expected) in [
         (&[][..], vec![night(400)], &[400][..]),
@@ -142,6 +170,7 @@ fn what_the_cache_lacks_comes_from_the_artifacts_of_these_nights_on_this_branch(
         let job = restore(9, cached, Some([&first_page[..], &foreign, &own].concat().into()));
         assert!(!has_lost_history(&job));
         assert_eq!(downloaded(&job), expected);
+        assert!(job.path(HISTORY).join("included/run-400-1").exists(), "the next night skips that run");
     }
 }
 
@@ -154,6 +183,7 @@ fn the_artifact_of_a_repeated_job_is_included_and_a_refused_one_is_left_for_the_
     assert_eq!(downloaded(&job), [411]);
     assert!(has_lost_history(&job));
     assert!(!job.path(HISTORY).join("included/artifact-499").exists());
+    assert!(!job.path(HISTORY).join("included/run-499-1").exists());
 }
 
 #[apply(case)]
