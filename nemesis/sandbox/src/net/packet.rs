@@ -2,16 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-/// The size of an IPv4 header without options, in bytes.
-const HEADER_BYTES_MIN: usize = 20;
-/// The protocol numbers of TCP and UDP in the IP header.
-const TCP: u8 = 6;
-const UDP: u8 = 17;
-/// The flags of TCP.
-const SYN: u8 = 0x02;
-const SYN_OR_FIN: u8 = 0x03;
-const RST: u8 = 0x04;
-const ACK: u8 = 0x10;
+use etherparse::{IpNumber, Ipv4HeaderSlice, PacketBuilder, TcpHeader, TcpHeaderSlice, UdpHeader};
 
 /// The time to live that distinguishes probes from the datagrams of programs. No system has it as its
 /// default.
@@ -19,26 +10,24 @@ pub(super) const PROBE_TTL: u8 = 77;
 
 /// Returns the source and destination addresses of a packet, or `None` if the packet is not IPv4.
 pub(super) fn addresses(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
-    if packet.len() < HEADER_BYTES_MIN || packet[0] >> 4 != 4 {
-        return None;
-    }
-    let at = |offset: usize| Ipv4Addr::from([0, 1, 2, 3].map(|byte| packet[offset + byte]));
-    Some((at(12), at(16)))
+    let (header, _) = split(packet)?;
+    Some((header.source_addr(), header.destination_addr()))
 }
 
 /// Flips one bit in the payload of an IP packet. The random number `draw` selects the bit. The function does
 /// not change the IP header. Otherwise the kernel of the receiver would discard the packet before TCP or UDP
 /// receives the packet. Returns false if the packet has no payload.
 pub(super) fn flip_bit(packet: &mut [u8], draw: u64) -> bool {
-    let header = usize::from(packet[0] & 0x0f) * 4;
-    if header >= packet.len() {
-        return false;
-    }
-    let payload = &mut packet[header..];
-    let bits = payload.len() as u64 * 8;
-    let bit = usize::try_from(draw % bits).expect("a packet's bits fit a usize");
-    payload[bit / 8] ^= 1 << (bit % 8);
+    let Some(start) = split(packet).map(|(header, _)| header.slice().len()) else { return false };
+    let Some((byte, mask)) = draw_bit(packet.len() - start, draw) else { return false };
+    packet[start + byte] ^= mask;
     true
+}
+
+/// Returns the position of one of this number of bytes, and the mask of one of its bits.
+fn draw_bit(bytes: usize, draw: u64) -> Option<(usize, u8)> {
+    let bit = draw.checked_rem(bytes as u64 * 8)? as usize;
+    Some((bit / 8, 1 << (bit % 8)))
 }
 
 /// The properties of a TCP segment that the switch uses.
@@ -69,54 +58,54 @@ impl Segment {
 
 /// Reads the TCP segment in a packet; `None` for other protocols and for IP fragments.
 pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
-    let (protocol, body) = body(packet)?;
-    if protocol != TCP || body.len() < 20 {
-        return None;
-    }
-    let header = usize::from(body[12] >> 4) * 4;
-    let is_retransmitted = body.len() > header || body[13] & SYN_OR_FIN != 0;
+    let (header, data) = split_tcp(packet)?;
     Some(Segment {
-        ports: (word(body, 0), word(body, 2)),
-        is_retransmitted,
-        is_syn: body[13] & SYN != 0,
-        is_dial: body[13] & (SYN | ACK) == SYN,
-        is_reset: body[13] & RST != 0,
-        sequence: u32::from(word(body, 4)) << 16 | u32::from(word(body, 6)),
-        bytes: body.len().saturating_sub(header),
+        ports: (header.source_port(), header.destination_port()),
+        is_retransmitted: !data.is_empty() || header.syn() || header.fin(),
+        is_syn: header.syn(),
+        is_dial: header.syn() && !header.ack(),
+        is_reset: header.rst(),
+        sequence: header.sequence_number(),
+        bytes: data.len(),
     })
 }
 
 /// Whether the packet is a UDP datagram, or a fragment of one.
 pub(super) fn is_udp(packet: &[u8]) -> bool {
-    packet[9] == UDP
+    split(packet).is_some_and(|(header, _)| header.protocol() == IpNumber::UDP)
 }
 
 /// The source and destination ports of a TCP or UDP packet. Of a fragmented datagram, only the first fragment
 /// has them.
 pub(super) fn ports(packet: &[u8]) -> Option<[u16; 2]> {
-    const FRAGMENT_OFFSET: u16 = 0x1fff;
-    let header = usize::from(packet[0] & 0x0f) * 4;
-    let has_ports = [TCP, UDP].contains(&packet[9])
-        && word(packet, 6) & FRAGMENT_OFFSET == 0
-        && packet.len() >= header + 4;
-    has_ports.then(|| [word(packet, header), word(packet, header + 2)])
+    let (header, payload) = split(packet)?;
+    let has_ports =
+        [IpNumber::TCP, IpNumber::UDP].contains(&header.protocol()) && header.fragments_offset().value() == 0;
+    let (&[source, destination, ..], _) = payload.as_chunks() else { return None };
+    has_ports.then(|| [source, destination].map(u16::from_be_bytes))
 }
 
 /// Whether the packet has data that a node or a client has sent.
 pub(super) fn has_data(packet: &[u8]) -> bool {
-    (is_udp(packet) && packet[8] != PROBE_TTL) || segment(packet).is_some_and(|segment| segment.bytes > 0)
+    match split(packet) {
+        Some((header, _)) if header.protocol() == IpNumber::UDP => header.ttl() != PROBE_TTL,
+        _ => split_tcp(packet).is_some_and(|(_, data)| !data.is_empty()),
+    }
 }
 
 /// Returns the reset with which a host answers a segment of a connection that it does not know (RFC 9293,
 /// section 3.10.7.1).
 pub(super) fn reset_for(packet: &[u8]) -> Option<Vec<u8>> {
-    let ports = segment(packet).filter(|segment| !segment.is_reset)?.ports;
-    let (source, destination) = addresses(packet)?;
-    let body = body(packet)?.1;
-    let number = |at| u32::from(word(body, at)) << 16 | u32::from(word(body, at + 2));
-    let (numbers, flags) =
-        if body[13] & ACK == 0 { ([0, number(4).wrapping_add(1)], RST | ACK) } else { ([number(8), 0], RST) };
-    Some(tcp(SocketAddrV4::new(destination, ports.1), SocketAddrV4::new(source, ports.0), numbers, flags))
+    let (received, _) = split_tcp(packet).filter(|(header, _)| !header.rst())?;
+    let (source, destination) = ends(packet)?;
+    let mut reset = TcpHeader { rst: true, ..TcpHeader::default() };
+    if received.ack() {
+        reset.sequence_number = received.acknowledgment_number();
+    } else {
+        reset.ack = true;
+        reset.acknowledgment_number = received.sequence_number().wrapping_add(1);
+    }
+    Some(empty_segment(destination, source, reset))
 }
 
 /// Returns the source and the destination of a TCP segment.
@@ -129,26 +118,23 @@ pub(super) fn ends(packet: &[u8]) -> Option<(SocketAddrV4, SocketAddrV4)> {
 /// Returns the reset that the sender could have sent in place of this segment.
 pub(super) fn reset_instead(packet: &[u8]) -> Option<Vec<u8>> {
     let (source, destination) = ends(packet)?;
-    Some(tcp(source, destination, [segment(packet)?.sequence, 0], RST))
+    let reset = TcpHeader { rst: true, sequence_number: segment(packet)?.sequence, ..TcpHeader::default() };
+    Some(empty_segment(source, destination, reset))
 }
 
 /// Returns a segment that the end of an open connection answers with an acknowledgement (RFC 5961, section
 /// 4).
 pub(super) fn challenge(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
-    tcp(from, to, [0; 2], SYN)
+    empty_segment(from, to, TcpHeader { syn: true, ..TcpHeader::default() })
 }
 
-/// Returns a packet with an empty TCP segment. `numbers` are its sequence and acknowledgement numbers.
-fn tcp(from: SocketAddrV4, to: SocketAddrV4, numbers: [u32; 2], flags: u8) -> Vec<u8> {
-    let addresses = [from.ip().octets(), to.ip().octets()].concat();
-    let mut packet = [&[0x45, 0, 0, 40, 0, 0, 0x40, 0, 64, TCP, 0, 0][..], &addresses].concat();
-    packet.extend([from.port(), to.port()].into_iter().flat_map(u16::to_be_bytes));
-    packet.extend(numbers.into_iter().flat_map(u32::to_be_bytes).chain([0x50, flags, 0, 0, 0, 0, 0, 0]));
-    // The checksum of TCP also covers the addresses, the protocol and the length.
-    for (covered, initial, at) in [(0..20, 0, 10), (12..40, u16::from(TCP) + 20, 36)] {
-        let sum = covered.step_by(2).fold(!initial, |sum, at| replace_in_checksum(sum, 0, word(&packet, at)));
-        packet[at..at + 2].copy_from_slice(&sum.to_be_bytes());
-    }
+/// Returns a packet with a TCP segment that has this header, and no data.
+fn empty_segment(from: SocketAddrV4, to: SocketAddrV4, header: TcpHeader) -> Vec<u8> {
+    const TTL: u8 = 64;
+    let header = TcpHeader { source_port: from.port(), destination_port: to.port(), ..header };
+    let builder = PacketBuilder::ipv4(from.ip().octets(), to.ip().octets(), TTL).tcp_header(header);
+    let mut packet = Vec::with_capacity(builder.size(0));
+    builder.write(&mut packet, &[]).expect("an empty segment fits into a packet");
     packet
 }
 
@@ -156,22 +142,19 @@ fn tcp(from: SocketAddrV4, to: SocketAddrV4, numbers: [u32; 2], flags: u8) -> Ve
 /// selects the bit. Returns false if the packet is an IP fragment or has no data, such as a pure
 /// acknowledgement.
 pub(super) fn alter_bit(packet: &mut [u8], draw: u64) -> bool {
-    let Some((protocol, body)) = body(packet) else { return false };
-    let (data, checksum) = match protocol {
-        TCP if body.len() >= 20 => (usize::from(body[12] >> 4) * 4, 16),
-        UDP => (8, 6),
-        _ => return false,
-    };
-    if body.len() <= data {
+    let Some((header, body)) = split(packet).filter(|(header, _)| !header.is_fragmenting_payload()) else {
         return false;
-    }
-
-    let start = packet.len() - body.len();
+    };
+    let protocol = header.protocol();
+    let (data, checksum) = match split_tcp(packet) {
+        Some((header, _)) => (header.slice().len(), 16),
+        None if protocol == IpNumber::UDP => (UdpHeader::LEN, 6),
+        None => return false,
+    };
+    let Some((byte, mask)) = draw_bit(body.len().saturating_sub(data), draw) else { return false };
+    let byte = data + byte;
+    let start = header.slice().len();
     let body = &mut packet[start..];
-    let bits = (body.len() - data) as u64 * 8;
-    let bit = usize::try_from(draw % bits).expect("a packet's bits fit a usize");
-    let byte = data + bit / 8;
-    let mask = 1_u8 << (bit % 8);
 
     // The checksum is a sum of 16-bit words. `shift` is the position of the byte in its word. If the last
     // word has only one byte, the sum pads this word with a zero byte.
@@ -180,11 +163,11 @@ pub(super) fn alter_bit(packet: &mut [u8], draw: u64) -> bool {
     body[byte] ^= mask;
     let after = u16::from(body[byte]) << shift;
 
-    let sum = word(body, checksum);
+    let sum = u16::from_be_bytes([body[checksum], body[checksum + 1]]);
     // In UDP, a checksum of zero means that the packet has no checksum.
-    if protocol != UDP || sum != 0 {
+    if protocol != IpNumber::UDP || sum != 0 {
         let repaired = replace_in_checksum(sum, before, after);
-        let repaired = if protocol == UDP && repaired == 0 { 0xffff } else { repaired };
+        let repaired = if protocol == IpNumber::UDP && repaired == 0 { 0xffff } else { repaired };
         body[checksum..checksum + 2].copy_from_slice(&repaired.to_be_bytes());
     }
 
@@ -199,19 +182,21 @@ fn replace_in_checksum(checksum: u16, before: u16, after: u16) -> u16 {
     !(sum as u16)
 }
 
-/// The protocol number and the payload of an IP packet; `None` if the packet is a fragment.
-fn body(packet: &[u8]) -> Option<(u8, &[u8])> {
-    const MORE_FRAGMENTS_OR_OFFSET: u16 = 0x3fff;
-    if packet.len() < HEADER_BYTES_MIN || word(packet, 6) & MORE_FRAGMENTS_OR_OFFSET != 0 {
-        return None;
-    }
-    let header = usize::from(packet[0] & 0x0f) * 4;
-    let body = packet.get(header..).filter(|body| body.len() >= 8)?;
-    Some((packet[9], body))
+/// The header and the payload of an IPv4 packet.
+fn split(packet: &[u8]) -> Option<(Ipv4HeaderSlice<'_>, &[u8])> {
+    let header = Ipv4HeaderSlice::from_slice(packet).ok()?;
+    Some((header, &packet[header.slice().len()..]))
 }
 
-fn word(bytes: &[u8], at: usize) -> u16 {
-    u16::from_be_bytes([bytes[at], bytes[at + 1]])
+/// The header and the data of the TCP segment in a packet that is no fragment.
+fn split_tcp(packet: &[u8]) -> Option<(TcpHeaderSlice<'_>, &[u8])> {
+    let (header, payload) = split(packet)?;
+    if header.protocol() != IpNumber::TCP || header.is_fragmenting_payload() {
+        return None;
+    }
+    let header = TcpHeaderSlice::from_slice(payload).ok()?;
+    let data = &payload[header.slice().len()..];
+    Some((header, data))
 }
 
 #[cfg(test)]
@@ -291,7 +276,7 @@ mod tests {
     #[test]
     fn packets_without_data_and_fragments_are_not_altered() {
         let mut acknowledgement = packet(&[0; 20]);
-        acknowledgement[9] = TCP;
+        acknowledgement[9] = IpNumber::TCP.0;
         acknowledgement[32] = 5 << 4;
         assert!(!alter_bit(&mut acknowledgement, 3));
         assert_eq!(
