@@ -369,6 +369,10 @@ fn presets_read_other_ids_and_the_default_logger() {
                  n1 vote is changing from <T1-Ndb-1.local:7000:Q> to <T2-Ndb-2.local:7000:Q>";
     assert_eq!(roles("library = 'openraft'", named), "n1 Leader 1, n1 Follower 2");
 
+    let changed = "n1 step of change_membership: Ok({voters:[{db-1:Node { host: \"a\", port: 1 },db-2.local:7000:()}], learners:[]})";
+    let counted = events("library = 'openraft'", changed);
+    assert!(matches!(counted[..], [(_, TraceEvent::Voters { count: 2, .. })]), "{counted:?}");
+
     let hexadecimal = "n1 8e9e05c52164694d switched to configuration voters=(b 8e9e05c52164694d 1f)";
     let events = events("library = 'etcd-raft'", hexadecimal);
     assert!(matches!(events[..], [(_, TraceEvent::Voters { count: 3, .. })]), "{events:?}");
