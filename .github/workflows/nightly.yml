@@ -77,5 +77,20 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
-      - run: apt-get update && apt-get install --yes qemu-system-arm gcc-aarch64-linux-gnu cpio golang-go
+      - run: apt-get update && apt-get install --yes qemu-system-arm gcc-aarch64-linux-gnu cpio
+      # Debian's Go is too old.
+      - run: curl --fail --location https://go.dev/dl/go1.27.5.linux-amd64.tar.gz | tar --extract --gzip --directory /usr/local
+      - run: echo /usr/local/go/bin >> "$GITHUB_PATH"
       - run: bash .ci/arm
+
+  # Stepped runs and clock faults on a kernel that forbids all that it can.
+  kernel:
+    runs-on: ubuntu-24.04
+    container: rust:1.100-bookworm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: apt-get update && apt-get install --yes qemu-system-x86 busybox-static cpio debian-archive-keyring
+      - run: bash .ci/kernel

@@ -55,6 +55,23 @@ impl Capabilities {
         Ok(Self { found: found.collect::<Result<_, _>>()?, sandbox })
     }
 
+    /// Steps a process, and corrects the capabilities that need stepping if that fails. Only `harness doctor`
+    /// spends the time for this. Other commands meet the same error in their first stepped run.
+    #[must_use]
+    pub fn after_trying_steps(&self) -> Self {
+        let mut tried = self.clone();
+        if self.missing(Needs::Steps).is_none()
+            && let Err(ProbeError::Missing(missing)) = time::probe::test_stepping()
+        {
+            for (needs, found) in &mut tried.found {
+                if matches!(needs, Needs::Steps | Needs::Threads) {
+                    *found = Err(missing.clone());
+                }
+            }
+        }
+        tried
+    }
+
     /// Each capability with the result of its test.
     pub fn all(&self) -> impl Iterator<Item = (Needs, &Result<String, MissingCapability>)> {
         self.found.iter().map(|(needs, found)| (*needs, found))

@@ -17,7 +17,7 @@ pub(crate) enum Trial {
     /// How much CPU and memory does a run in real time need? This affects no plan, only how many run at once.
     #[strum(to_string = "real time")]
     RealTime,
-    /// Does the system work in stepped time, at an acceptable cost? For Raft, this run also measures the
+    /// Does the system work in stepped time? For Raft, this run also measures the
     /// timers.
     #[strum(to_string = "stepped time")]
     Stepping,

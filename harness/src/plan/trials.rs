@@ -97,11 +97,13 @@ fn trial_plan(planner: &Planner, trial: Trial, mode: Mode, may_measure: bool) ->
         with_schedule(plan, Schedule::default(), &source, &SchedulePurpose::Calibration)
     };
 
-    // Faulty disks make a run slower and need more CPU, and any run of a search may get them.
+    // Faulty disks make a run in real time need more CPU, and any run of a search may get them. The other
+    // trials do without, so that tests with and without disk faults can share their results.
     let context = planner.context(&plan);
     let mut disk_faults = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks);
-    plan.measures_disks =
-        planner.source.may_use(Needs::Disks) && disk_faults.any(|fault| context.suits_any_script(fault));
+    plan.measures_disks = trial == Trial::RealTime
+        && planner.source.may_use(Needs::Disks)
+        && disk_faults.any(|fault| context.suits_any_script(fault));
     planner.base.admit(plan)
 }
 

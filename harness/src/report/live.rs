@@ -27,9 +27,11 @@ use crate::os::wrap;
 use crate::results::history_source;
 use crate::run::event::{DriveState, Leader, RunEvent, Stage};
 
-/// Without a terminal, a single run prints its stage after this long a silence, and a command with many runs
-/// after the second time. CI servers end jobs that print nothing.
-const SILENCE_MAX: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
+/// Without a terminal, progress is printed after a silence of this length, because CI servers end jobs that
+/// print nothing: for the run of this process, for one in a child such as a calibration, and for a [`Task`].
+const SILENCE_OF_RUN: Duration = Duration::from_secs(5);
+const SILENCE_OF_CHILD: Duration = Duration::from_secs(20);
+const SILENCE_OF_TASK: Duration = Duration::from_secs(60);
 /// The maximum number of redrawn lines, which must fit on the screen.
 const LINES_MAX: usize = 16;
 const BAR_COLUMNS: usize = 16;
@@ -223,7 +225,12 @@ impl Display {
         lines.extend(self.own.iter().flat_map(describe).map(|(label, text)| format!("{label:<8} {text}")));
         if !is_live() {
             let silence = self.printed_at.get_or_insert_with(SystemTime::now).elapsed().unwrap_or_default();
-            if silence >= SILENCE_MAX[usize::from(self.own.is_none())]
+            let silence_max = match (&self.own, &self.tasks[..]) {
+                (Some(_), _) => SILENCE_OF_RUN,
+                (None, []) => SILENCE_OF_CHILD,
+                (None, _) => SILENCE_OF_TASK,
+            };
+            if silence >= silence_max
                 && let Some(first) = lines.first()
             {
                 self.print(first);

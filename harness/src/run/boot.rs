@@ -240,7 +240,13 @@ async fn wait_until_serving(
             return Err(Error::harness("stopped while booting"));
         }
         if overload::elapsed(began).as_secs() >= limit_s {
-            let message = format!("{node} did not serve within {limit_s} s; {obstacle}");
+            let within = match began.elapsed().as_secs() {
+                waited_s if overload::uncounted().is_zero() || waited_s == limit_s => format!("{limit_s} s"),
+                waited_s => {
+                    format!("{waited_s} s, although the limit of {limit_s} s was extended for an overload")
+                }
+            };
+            let message = format!("{node} did not serve within {within}; {obstacle}");
             let others_serve = serves_elsewhere(plan, cluster, probe, node).await;
             return Err(timeout_error(cluster, node, message, others_serve, last_exit.as_ref()));
         }

@@ -38,8 +38,7 @@ pub(crate) fn explain(findings: &[Finding], plan: &Plan, results: &Path, directo
         return false;
     }
 
-    let calibrator =
-        Calibrator::new(results, &is_interrupted).within(directory).without_cache().without_cpu_limit();
+    let calibrator = Calibrator::new(results, &is_interrupted).within(directory).without_cache();
     for cached in TAKEN.lock().values_mut().filter(|cached| plan.measured() == Some(cached.measured)) {
         // One new measurement serves all runs that have used the cached one.
         if cached.is_outdated.is_none() {

@@ -10,8 +10,8 @@
 //!   next command tries again.
 //! - An accident, such as a signal or an overload, ends the trial or leaves a doubt. Nothing is stored.
 //!
-//! Load never rules out a mode or a size: a trial is limited by its CPU time, and one that was starved counts
-//! as passed for this command.
+//! Load never rules out a mode or a size: a trial may take any time, and one that was starved counts as
+//! passed for this command.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use evidence::history::RunStage;
 use evidence::overload;
 use nemesis::faults::Needs;
 use nemesis::script::{Instruction, StepCommand};
-use sandbox::os::resources::used_by_descendants;
+use sandbox::os::resources::bytes_of_descendants;
 use serde::{Deserialize, Serialize};
 use systems::DescriptionFile;
 use systems::checkout::CodeVersion;
@@ -44,12 +44,9 @@ use crate::run::event::{self, RunEvent};
 use crate::spec::Mode;
 use crate::spec::faults::machine;
 
-/// Stepping is too expensive if its calibration run needs more CPU time. Most systems need a few seconds; a
-/// JVM with frequent timers needs minutes.
-const STEPPING_CPU_MAX: Duration = Duration::from_secs(30);
 /// A stepped boot that fails with fewer seeds than this has met a race, and so a bug.
 const BOOT_SEEDS: u64 = 3;
-/// The interval at which the CPU time and the memory of a trial are measured.
+/// The interval at which the memory of a trial is measured.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(250);
 
 /// A cluster under faults needs this many times the CPU and memory of a healthy one, because nodes
@@ -68,8 +65,7 @@ pub(crate) struct Calibrator<'a> {
     ignores_cache: bool,
     /// Whether the command has no time left.
     is_over: &'a (dyn Fn() -> bool + Sync),
-    /// Whether a stepped trial ends after [`STEPPING_CPU_MAX`].
-    limits_cpu: bool,
+    was_cut_short: Cell<bool>,
     /// The results of the trials so far, by their keys. One that cannot be stored still serves all cases of
     /// this command, so a failure in it is reported once.
     performed: RefCell<BTreeMap<String, TrialResult>>,
@@ -114,7 +110,7 @@ impl<'a> Calibrator<'a> {
             code: RefCell::default(),
             ignores_cache: false,
             is_over,
-            limits_cpu: true,
+            was_cut_short: Cell::new(false),
             performed: RefCell::default(),
         }
     }
@@ -129,9 +125,9 @@ impl<'a> Calibrator<'a> {
         Self { ignores_cache: true, ..self }
     }
 
-    /// For trials beside other runs, whose CPU time would count too.
-    pub(crate) fn without_cpu_limit(self) -> Self {
-        Self { limits_cpu: false, ..self }
+    /// Whether the command had no time left for a trial, so that the obstacles say nothing about the system.
+    pub(crate) fn was_cut_short(&self) -> bool {
+        self.was_cut_short.get()
     }
 
     /// Returns the results of these trials for the system of a planner.
@@ -271,9 +267,12 @@ impl<'a> Calibrator<'a> {
     ) -> (TrialResult, bool) {
         let refused =
             |reason: &str| TrialResult { obstacle: Some(reason.to_owned()), ..TrialResult::default() };
-        let unfinished = refused("its calibration run did not finish");
+        let unfinished = || {
+            self.was_cut_short.set(true);
+            (refused("its calibration run did not finish"), false)
+        };
         if (self.is_over)() {
-            return (unfinished, false);
+            return unfinished();
         }
 
         event::emit(RunEvent::Calibrating { system: plan.system_label(), feature: trial.to_string() });
@@ -285,18 +284,16 @@ impl<'a> Calibrator<'a> {
         };
 
         let meter = Meter::start();
-        let is_too_expensive = || plan.stepped && self.limits_cpu && meter.cpu.get() > STEPPING_CPU_MAX;
         let is_over = || {
             meter.sample();
-            (self.is_over)() || is_too_expensive()
+            // A stepped run that computes sends no events, which would otherwise keep the display alive.
+            event::emit(RunEvent::Tick);
+            (self.is_over)()
         };
         let ran = match runner.run_until(plan, &is_over) {
             Ok(Some(ran)) if !ran.is_cut_short || ran.found.has_failure() => ran,
-            Ok(_) if is_too_expensive() => {
-                let limit_s = STEPPING_CPU_MAX.as_secs();
-                return (refused(&format!("a short run needs more than {limit_s} s of CPU time")), true);
-            }
-            Ok(_) => return (unfinished, false),
+            Ok(_) => return unfinished(),
+            Err(_) if is_interrupted() => return unfinished(),
             // Many stores count votes only when an answer arrives, which is all that Figure 2 asks for.
             Err(error) if trial == Trial::OneNode && error.origin == ErrorOrigin::SlowBoot => {
                 return (refused("a single node does not serve"), true);
@@ -417,21 +414,18 @@ fn failed_boot(ran: &Result<RunResult>) -> Option<String> {
 struct Meter {
     began: Instant,
     sampled: Cell<Instant>,
-    cpu: Cell<Duration>,
     peak_bytes: Cell<u64>,
 }
 
 impl Meter {
     fn start() -> Self {
         let began = Instant::now();
-        Self { began, sampled: began.into(), cpu: Cell::default(), peak_bytes: Cell::default() }
+        Self { began, sampled: began.into(), peak_bytes: Cell::default() }
     }
 
     fn sample(&self) {
         if self.sampled.get().elapsed() >= SAMPLE_PERIOD {
-            let (cpu, bytes) = used_by_descendants();
-            self.cpu.set(cpu);
-            self.peak_bytes.set(bytes.max(self.peak_bytes.get()));
+            self.peak_bytes.set(bytes_of_descendants().max(self.peak_bytes.get()));
             self.sampled.set(Instant::now());
         }
     }

@@ -6,11 +6,11 @@ use test_runner::require;
 use crate::support::{Checkout, STEPPED_ALONE, assert_contains, run_command, with_toy, with_toy_on_disk};
 
 #[apply(case)]
-fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget() {
+fn a_calibration_on_the_faulty_disk_ends_with_the_budget() {
     require(Needs::Disks);
-    let checkout = with_toy_on_disk("settings.election_ms = 2000", "time.sleep(1.5)");
-    let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 1s");
-    assert!(text.contains("stopped") && text.contains("no failure in 0 runs"), "{text}");
+    let checkout = with_toy_on_disk("node.boot_limit_s = 100000", "time.sleep(100000)");
+    let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 3s");
+    assert_contains(&text, &["during the calibration; raise --budget", "no failure in 0 runs"]);
     run_command(0, checkout.program("grep", "-rq").args(["\"measures_disks\": true", "results"]));
 }
 
@@ -19,7 +19,7 @@ fn a_boot_that_hangs_in_a_calibration_is_reported_and_not_stored() {
     require(Needs::Steps);
     let script = "if os.path.exists(sys.path[0] + '/hangs'): time.sleep(100000)";
     let checkout = with_toy("node.boot_limit_s = 4", script);
-    let search = "test --system mine.toml --nodes 1 --budget 1s --jobs 1";
+    let search = "test --system mine.toml --nodes 1 --runs 1 --jobs 1";
     checkout.write("hangs", "");
     let text = checkout.output(search);
     assert!(text.contains("the calibration run with stepped time: n1 did not serve"), "{text}");
@@ -103,7 +103,7 @@ if uptime() - began < 3.9: print('panic: no entropy', file=sys.stderr); os.abort
         assert_contains(&checkout.run(2, &format!("check {record}")), &["it boots only in real time"]);
     }
 
-    let text = checkout.output("test --system mine.toml --nodes 1 --budget 1s --jobs 1");
+    let text = checkout.output("test --system mine.toml --nodes 1 --runs 1 --jobs 1");
     assert!(text.contains("it boots only in real time") && !text.contains("INVALID"), "{text}");
 }
 

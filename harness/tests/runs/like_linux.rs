@@ -8,7 +8,8 @@ use serde_json::Value as Json;
 use test_runner::require;
 
 use crate::support::{
-    Checkout, STEPPED_ALONE, require_exactness, run_command, send, with_ordinary, with_script,
+    Checkout, STEPPED_ALONE, assert_contains, require_exactness, run_command, send, with_ordinary,
+    with_script,
 };
 
 const ORDINARY: &str = "test --system kv.toml --mode stepped --seed 1 --nodes 3 --rate 10";
@@ -149,8 +150,107 @@ import timer_probes";
         "wait 1; clock-step:clock=monotonic:offset_ms=60000 n1; until injected; heal; until healed; \
         clock-rate:clock=both:rate_percent=300 n1; wait 5",
     );
-    checkout.run(0, "test --system mine.toml --scenario ./steps.toml --mode real-time --seed 1 --rate 20");
+    checkout.run(0, IN_REAL_TIME);
     assert_eq!(checkout.read(OUTPUT), native_timer_probes(&checkout));
+}
+
+/// Like [`with_script`], but the script gets `{data}` as its argument.
+fn with_script_on_disk(script: &str) -> Checkout {
+    let checkout = with_script(&format!("import sys\n{script}"));
+    checkout.edit("mine.toml", "beside.py\"", "beside.py\", '{data}'");
+    checkout
+}
+
+/// Lines of Python that give the socket `near` a timeout of 50 ms.
+const SOCKET_WITH_TIMEOUT: &str = "
+near, far = socket.socketpair()
+near.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack('2q', 0, 50_000))";
+
+/// A clock fault makes the harness trace the waits of the node.
+const TRACING: &str = "clock-step:clock=realtime:offset_ms=1000 n1";
+const IN_REAL_TIME: &str =
+    "test --system mine.toml --scenario ./steps.toml --mode real-time --seed 1 --rate 20";
+
+#[apply(case)]
+fn the_timeout_of_a_socket_does_not_wait_for_a_hung_disk() {
+    require(Needs::Clocks);
+    require(Needs::Disks);
+    let checkout = with_script_on_disk(&format!(
+        "import socket, struct, threading{SOCKET_WITH_TIMEOUT}
+timeouts = []
+def receive():
+    while True:
+        try: near.recv(1)
+        except BlockingIOError: timeouts.append(time.monotonic())
+threading.Thread(target=receive).start()
+open('done', 'w')
+file = os.open(sys.argv[1] + '/file', os.O_CREAT | os.O_WRONLY)
+began = ended = 0
+while ended - began < 2.5:
+    time.sleep(0.1)
+    began = time.monotonic(); os.write(file, b'x'); os.fsync(file); ended = time.monotonic()
+print(any(began + 0.5 < at < ended - 0.5 for at in timeouts))"
+    ));
+    checkout.write_steps(1, &format!("{TRACING}; wait 0.5s; disk-hang n1; wait 3s; heal; wait 1s"));
+    checkout.output(IN_REAL_TIME);
+    assert_eq!(checkout.read(OUTPUT), "True\n");
+}
+
+#[apply(case)]
+fn the_timeout_of_a_passed_socket_expires_and_is_reported() {
+    require(Needs::Steps);
+    let checkout = with_script(&format!(
+        "import socket, struct
+here, there = socket.socketpair()
+if os.fork() == 0:
+    passed = socket.recv_fds(there, 1, 1)[1][0]
+    while True:
+        try: os.read(passed, 1)
+        except BlockingIOError: print('expired'){SOCKET_WITH_TIMEOUT}
+socket.send_fds(here, [b'x'], [near.fileno()])"
+    ));
+    checkout.write_steps(1, &format!("wait 1s; {TRACING}; wait 1s"));
+    checkout.output(IN_REAL_TIME);
+    assert_contains(&checkout.read(OUTPUT), &["expired"]);
+    assert_contains(&checkout.run(2, STEPPED_ALONE), &["whose timeout another process has set"]);
+}
+
+#[apply(case)]
+fn a_direct_write_that_must_not_wait_is_not_refused() {
+    require(Needs::Steps);
+    let checkout = with_script_on_disk(
+        "import mmap
+file = os.open(sys.argv[1] + '/file', os.O_CREAT | os.O_RDWR | os.O_DIRECT)
+print(os.pwritev(file, [mmap.mmap(-1, 4096)], 0, os.RWF_NOWAIT))",
+    );
+    checkout.run(0, STEPPED_ALONE);
+    assert_eq!(checkout.read(OUTPUT), "4096\n");
+}
+
+#[apply(case)]
+fn a_sealed_vdso_can_be_stepped() {
+    require(Needs::Steps);
+    test_runner::require_program("cc");
+    let checkout =
+        with_script("began = time.monotonic()\ntime.sleep(3)\nprint(round(time.monotonic() - began))");
+    run_command(0, &mut checkout.program("cc", "-shared -fPIC -o seal.so seal.c"));
+    run_command(0, checkout.command(STEPPED_ALONE).env("LD_PRELOAD", checkout.path("seal.so")));
+    assert_eq!(checkout.read(OUTPUT), "3\n");
+}
+
+#[apply(case)]
+fn a_run_that_is_continued_before_its_stepper_has_attached_goes_on() {
+    use std::os::unix::process::CommandExt;
+
+    require(Needs::Steps);
+    let checkout = with_script("");
+    let mut run = checkout.command(STEPPED_ALONE).process_group(0).spawn().expect("it starts");
+    let group = nix::unistd::Pid::from_raw(run.id().cast_signed());
+    while !checkout.path("results/latest").exists() && run.try_wait().expect("it is our child").is_none() {
+        nix::sys::signal::killpg(group, Signal::SIGCONT).expect("the group exists");
+        std::thread::sleep(std::time::Duration::from_micros(50));
+    }
+    assert!(run.wait().expect("it is our child").success());
 }
 
 #[apply(case)]

@@ -186,10 +186,10 @@ fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
 
 #[apply(case)]
 fn the_end_of_a_search_abandons_a_slow_boot() {
-    // The first boot belongs to the calibration, which no budget limits.
+    // The first boot belongs to the calibration.
     let script = "if 'calibration' not in os.path.realpath(sys.argv[1]): time.sleep(100000)";
     let checkout = with_toy("node.boot_limit_s = 3600", script);
-    let text = checkout.run(2, "test --system mine.toml --budget 5s --jobs 1 --mode real-time");
+    let text = checkout.run(2, "test --system mine.toml --budget 20s --jobs 1 --mode real-time");
     assert!(text.contains("the budget ended too early"), "{text}");
 }
 

@@ -1,7 +1,7 @@
 //! Nodes that keep a CPU busy: a spin is a violation, a long computation is not, and neither hides another
 //! failure.
 
-use crate::support::{Checkout, with_store};
+use crate::support::{Checkout, assert_contains, require_exactness, with_store, with_subclass};
 
 const RESTART: &str = "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20";
 
@@ -85,4 +85,48 @@ fn a_server_that_polls_is_valid_in_real_time_and_cannot_be_stepped() {
     checkout.run(0, test);
     checkout.run(2, &format!("{test} --mode stepped"));
     assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "not-steppable");
+}
+
+#[apply(case)]
+fn a_boot_may_compute_for_long() {
+    let checkout = with_store(1, "any(iter(lambda: time.process_time() > 12, None))");
+    checkout
+        .run(0, "test --system store.toml --nodes 1 --faults none --time-limit 2 --rate 20 --mode stepped");
+}
+
+#[apply(case)]
+fn a_thread_that_polls_its_clock_for_ever_spins() {
+    let checkout = with_store(2, "any(iter(lambda: time.monotonic() < 0, None))");
+    checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 5"));
+    assert_eq!(checkout.violations("crashes"), ["node-spins"]);
+}
+
+/// The store of `examples/ordinary`, whose voters wait for 20 ms in a loop with a system call.
+fn with_polling_voters(further_methods: &str) -> Checkout {
+    with_subclass(&format!(
+        "def on_request_vote(self, *arguments):
+    end = monotonic() + 0.02
+    while monotonic() < end: os.stat('.')
+    super().on_request_vote(*arguments)
+{further_methods}"
+    ))
+}
+
+const ONE_VOTE: &str = "suite raft one-vote --system kv.toml --shrink-budget 0";
+
+#[apply(case)]
+fn a_store_that_polls_its_clock_is_tested_while_messages_are_held() {
+    assert_contains(&with_polling_voters("").run(0, ONE_VOTE), &["1 test passed"]);
+}
+
+#[apply(case)]
+fn polling_hides_no_bug_and_repeats_exactly() {
+    require_exactness();
+    let checkout = with_polling_voters(
+        "def receive(self, *message):
+    self.storage.vote = None
+    super().receive(*message)",
+    );
+    assert_contains(&checkout.run(1, ONE_VOTE), &["two leaders in one term"]);
+    assert_contains(&checkout.run(1, "replay"), &["the same run as the record"]);
 }

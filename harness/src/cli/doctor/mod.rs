@@ -23,6 +23,9 @@ pub(super) struct DoctorArgs {
     /// Boot this system, kill its leader once, and show what the harness can observe and test
     #[arg(long, value_name = "FILE|NAME", conflicts_with = "fetch")]
     system: Option<String>,
+    /// With --system, the program file of that system, instead of its own or a downloaded one
+    #[arg(long, value_name = "PATH", requires = "system")]
+    binary: Option<String>,
     /// With --system, also list each checker, fault and phase that is not available, and what it needs
     #[arg(long, short, requires = "system")]
     verbose: bool,
@@ -35,10 +38,10 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
         return args.fetch.iter().try_for_each(|system| fetch(system)).map(|()| ExitCode::SUCCESS);
     }
     if let Some(system) = &args.system {
-        return system::examine(system, &args.locations, args.verbose);
+        return system::examine(system, args.binary.as_deref(), &args.locations, args.verbose);
     }
 
-    let machine = crate::spec::faults::machine()?;
+    let machine = crate::spec::faults::machine()?.after_trying_steps();
     let mut lines = Vec::new();
     for check in &machine.sandbox.checks {
         lines.push((check.ok, check.name.to_owned(), check.detail.clone(), check.help.clone()));

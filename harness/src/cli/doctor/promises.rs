@@ -7,7 +7,7 @@ use systems::error::Result;
 use crate::plan::Calibration;
 use crate::series::suite::{Entry, Suite};
 use crate::series::{NightlyOptions, PromiseState, SeriesOptions, Shard, possible_promises};
-use crate::spec::{RunSpec, test_file};
+use crate::spec::{ClusterSpec, RunSpec, test_file};
 
 pub(super) struct Promises {
     pub testable: Vec<String>,
@@ -16,7 +16,7 @@ pub(super) struct Promises {
 }
 
 impl Promises {
-    pub(super) fn of(system: &str, calibration: &Calibration, results: &Path) -> Result<Self> {
+    pub(super) fn of(system: &ClusterSpec, calibration: &Calibration, results: &Path) -> Result<Self> {
         let mut suite = Suite { is_built_in: true, ..Suite::default() };
         for folder in test_file::built_in_folders() {
             let tests = Suite::find(folder)?.entries.into_iter().filter(|entry| entry.test().is_some());
@@ -24,7 +24,7 @@ impl Promises {
         }
         // Preparing a test takes time, and one combination stands for its file.
         suite.entries.dedup_by_key(|entry| entry.test().map(|test| test.test.clone()));
-        suite.set_options(&RunSpec::with(|spec| spec.cluster.system = Some(system.to_owned())));
+        suite.set_options(&RunSpec::with(|spec| spec.cluster = system.clone()));
 
         let options = SeriesOptions {
             shard: Shard::WHOLE,

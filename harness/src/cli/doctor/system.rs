@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use checkers::{CHECKERS, Checker, Verdict};
-use evidence::Observable;
 use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Object, OpKind};
 use evidence::text::count;
 use evidence::text::log_lines::printable;
+use evidence::{Observable, overload};
 use nemesis::faults::FAULTS;
 use systems::error::Result;
+use systems::shell::quoted;
 use systems::{Action, NodeSpec, Observe, System};
 
 use super::promises::Promises;
@@ -18,7 +19,7 @@ use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial, timers};
-use crate::results::evidence::read_evidence;
+use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::exact::Exactness;
 use crate::run::calibrate::Calibrated;
 use crate::run::child::{RunResult, Runner};
@@ -56,8 +57,18 @@ const TERM_LINES_MAX: usize = 8;
 /// Names, each with what it lacks, if anything.
 type Lacks = Vec<(String, Option<String>)>;
 
-pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Result<ExitCode> {
-    let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
+pub(super) fn examine(
+    name: &str,
+    binary: Option<&str>,
+    locations: &Locations,
+    verbose: bool,
+) -> Result<ExitCode> {
+    let named = ClusterSpec {
+        system: Some(name.to_owned()),
+        binary: binary.map(str::to_owned),
+        ..ClusterSpec::default()
+    };
+    let cluster = ClusterSpec { nodes: Some(3), ..named.clone() };
     let spec = RunSpec { cluster, faults: Some("none".to_owned()), rate: Some(50), ..RunSpec::default() };
     let mut config = Plan::clone(&Planner::faultless(&Admitted::spec(spec.clone(), true)?)?.base);
     // The probe forks, so it must precede the threads of the trial.
@@ -82,7 +93,7 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
         (plan, ran) = trial(&config, &spec, &runner)?;
     }
     let system = plan.system();
-    failover(&plan, &ran)?;
+    let was_overloaded = failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
     terms_without_roles(&plan, &ran)?;
 
@@ -113,6 +124,12 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
         }
     }
     let mut verdict = examination.verdict();
+    if was_overloaded && verdict == Verdict::Unknown {
+        line(
+            "problem",
+            "the machine was overloaded during the test run, which can cause these problems; try again when it is quiet",
+        )?;
+    }
     if denies_its_pre_votes(system, &ran)? {
         line("problem", "`settings.pre_vote` is false, but the log shows a pre-candidate")?;
         if verdict == Verdict::Valid {
@@ -121,8 +138,10 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
     }
     line("run", &short_path(ran.run.path()))?;
     let missing_library = if lacks_library { recognized } else { None };
-    let promises = Promises::of(name, &measured.calibration, &locations.results)?;
-    conclusion(verdict, name, &ran, &missing_fields(&measured, missing_library), &promises)
+    let promises = Promises::of(&named, &measured.calibration, &locations.results)?;
+    let mut options = format!("--system {}", quoted(name));
+    options.extend(binary.map(|path| format!(" --binary {}", quoted(path))));
+    conclusion(verdict, &options, &ran, &missing_fields(&measured, missing_library), &promises)
 }
 
 /// The tests that need PreVote off could never be staged on such a system.
@@ -135,10 +154,10 @@ fn denies_its_pre_votes(system: &System, ran: &RunResult) -> Result<bool> {
 }
 
 /// Prints the verdict, and what to do next. If the description works, the `missing` fields and the `promises`
-/// precede that.
+/// precede that. `options` name the system on a command line.
 fn conclusion(
     verdict: Verdict,
-    name: &str,
+    options: &str,
     ran: &RunResult,
     missing: &[String],
     promises: &Promises,
@@ -160,7 +179,7 @@ fn conclusion(
     }
 
     let command = if promises.testable.is_empty() { "test" } else { "suite raft" };
-    let command = format!("harness {command} --system {}", systems::shell::quoted(name));
+    let command = format!("harness {command} {options}");
     let (conclusion, next) = match verdict {
         Verdict::Valid if promises.others.iter().any(|(is_gap, ..)| *is_gap) => (
             "the description works, but a suite will be UNKNOWN for the untested promises".to_owned(),
@@ -374,27 +393,35 @@ fn stepped_runs(runs: [RunResult; 2], exactness: &Exactness) -> Result<()> {
     Ok(())
 }
 
-fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
+/// Shows how long the failover has taken. Returns whether an overload has disturbed that measurement.
+fn failover(plan: &Plan, ran: &RunResult) -> Result<bool> {
+    let (_, history, _) = read_plan_and_history(&ran.run)?;
+    let was_overloaded = overload::occurred(&history, 0, history.last_time());
     let counted = checkers::counters(&read_evidence(&ran.run)?.0);
     let value = |name: &str| counted.get(name).map(|value| *value as f64);
+
     let text = match (value("leader_changes"), value("leaderless_ms"), value("outage_ms")) {
+        _ if !plan.system().shows_leader => {
+            "not measured, because no leader is visible; add patterns under [leader]".to_owned()
+        }
+        _ if was_overloaded => "not measured, because the machine was overloaded".to_owned(),
         (Some(1.0..), Some(leaderless_ms), Some(outage_ms)) => {
+            let mut text =
+                format!("{leaderless_ms:.0} ms without a leader, {outage_ms:.0} ms without a write");
+            // If the nodes get their timeout from the harness, a slow failover has another cause.
             let election_ms = plan.settings.election_ms;
-            let suggested_ms = (leaderless_ms / 200.0).ceil() * 100.0;
-            let advice = match leaderless_ms.min(outage_ms) > 4.0 * election_ms as f64 {
-                true => format!(
+            if !plan.system().passes("election_ms") && leaderless_ms.min(outage_ms) > 4.0 * election_ms as f64
+            {
+                let suggested_ms = (leaderless_ms / 200.0).ceil() * 100.0;
+                text += &format!(
                     "; faults assume an election timeout of {election_ms} ms, so set settings.election_ms = {suggested_ms}"
-                ),
-                false => String::new(),
-            };
-            format!("{leaderless_ms:.0} ms without a leader, {outage_ms:.0} ms without a write{advice}")
+                );
+            }
+            text
         }
-        _ if plan.system().shows_leader => {
-            "no new leader was seen; check the patterns below, and settings.election_ms".to_owned()
-        }
-        _ => "not measured, because no leader is visible; add patterns under [leader]".to_owned(),
+        _ => "no new leader was seen; check the patterns below, and settings.election_ms".to_owned(),
     };
-    line("failover", &text)
+    line("failover", &text).map(|()| was_overloaded)
 }
 
 /// Shows how many lines each pattern has matched, with the end of the first one.

@@ -162,7 +162,8 @@ impl Attempt<'_, '_> {
         if self.series.restarts == 0 {
             cancel_on_signals()?;
         }
-        let failed_trials = self.calibrate()?;
+        let began = Instant::now();
+        let failed_trials = self.calibrate(began)?;
         // A node that has crashed in the first boot is a violation, and so needs a report.
         if failed_trials.is_empty() {
             require_a_system(&self.cases, self.series.suite)?;
@@ -174,7 +175,6 @@ impl Attempt<'_, '_> {
         let errors: Vec<_> = mistakes.iter().map(|mistake| without_prefix(mistake)).collect();
         let has_usage_error = mistakes.iter().any(|mistake| mistake.origin == ErrorOrigin::Usage);
 
-        let began = Instant::now();
         let done = std::mem::take(&mut self.done);
         let Self { cases, journal, .. } = &*self;
         let worker = Worker::new(cases, journal, self.series.options, self.series.policy);
@@ -211,21 +211,24 @@ impl Attempt<'_, '_> {
         self.journal.append(&JournalLine::End(end))
     }
 
-    fn calibrate(&mut self) -> Result<Vec<(RunJob, Result<RunResult>)>> {
-        let began = Instant::now();
+    /// Calibrates the cases within the budget, which counts from `began`.
+    fn calibrate(&mut self, began: Instant) -> Result<Vec<(RunJob, Result<RunResult>)>> {
         let Series { directory, entries, options, .. } = &*self.series;
-        let calibrator = Calibrator::new(&options.results, &is_interrupted).within(directory);
+        let budget = self.budget;
+        let is_over = move || is_interrupted() || budget.is_some_and(|budget| began.elapsed() >= budget);
+        let calibrator = Calibrator::new(&options.results, &is_over).within(directory);
         let failed =
             calibrate(&mut self.cases, entries, &calibrator, options, self.journal.header.is_night())?;
         for (position, PreparedCase { case, skipped, .. }) in self.cases.iter().enumerate() {
             // Another shard may have a machine that can run the test, and so may the command that continues
             // an interrupted calibration.
-            if !skipped.is_empty() && !is_interrupted() && options.shard.has_whole(case.entry) {
+            if !skipped.is_empty() && !calibrator.was_cut_short() && options.shard.has_whole(case.entry) {
                 self.journal.append(&JournalLine::Skipped(position, skipped.clone()))?;
             }
         }
-        // This does not count against the budget, or a short first search of a slow system would have no run.
-        self.series.began += began.elapsed();
+        if calibrator.was_cut_short() && !is_interrupted() {
+            print_labelled("budget", "it has ended during the calibration; raise --budget");
+        }
         Ok(failed)
     }
 

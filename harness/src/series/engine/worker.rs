@@ -82,10 +82,8 @@ impl<'a> Worker<'a> {
         policy: &'a Policy,
     ) -> Self {
         let quota = RunQuota::new(policy.runs_per_symptom);
-        let calibrator = Calibrator::new(&options.results, &child::is_interrupted)
-            .within(&journal.directory)
-            .without_cpu_limit()
-            .into();
+        let calibrator =
+            Calibrator::new(&options.results, &child::is_interrupted).within(&journal.directory).into();
         Self {
             cases,
             journal,

@@ -59,29 +59,6 @@ impl Pidfd {
         }
     }
 
-    /// Sends a signal with a value, for which rustix has no function.
-    ///
-    /// # Errors
-    ///
-    /// As for [`signal`](Self::signal).
-    pub(crate) fn queue(&self, signal: Signal, value: usize) -> io::Result<()> {
-        // SAFETY: a `siginfo_t` in which all bytes are zero is valid.
-        let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
-        info.si_signo = signal as i32;
-        info.si_code = libc::SI_QUEUE;
-        // For a queued signal, the value follows the pid and the uid of the sender, at offset 24.
-        let value_at = (&raw mut info).cast::<u8>().wrapping_add(24).cast::<usize>();
-        // SAFETY: the struct has 128 bytes, and the offset is aligned for a `usize`.
-        unsafe { value_at.write(value) };
-        let descriptor = self.0.as_raw_fd();
-        let number = signal as libc::c_int;
-        // SAFETY: the descriptor is open for the whole call, and the kernel only reads `info`.
-        match unsafe { libc::syscall(libc::SYS_pidfd_send_signal, descriptor, number, &raw const info, 0) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
-    }
-
     /// Waits until all threads of the process have ended, but at most for this time. Returns whether all
     /// threads have ended.
     ///
@@ -94,15 +71,6 @@ impl Pidfd {
             Err(nix::errno::Errno::EINTR) => Ok(false),
             ready => Ok(ready? > 0),
         }
-    }
-
-    /// Another handle to the same process.
-    ///
-    /// # Errors
-    ///
-    /// There are too many open descriptors.
-    pub(crate) fn try_clone(&self) -> io::Result<Self> {
-        self.0.try_clone().map(Self)
     }
 }
 

@@ -108,10 +108,39 @@ pub(crate) fn vdso(pid: Pid) -> io::Result<std::ops::Range<u64>> {
 
 /// The inode of the socket behind a descriptor of a process; `None` unless it is an open socket.
 pub(crate) fn socket_inode(pid: Pid, descriptor: i32) -> io::Result<Option<u64>> {
-    let Some(number) = in_proc(pid)? else { return Ok(None) };
-    // Following the link could ask a faulty disk, which may hang.
-    let Ok(target) = fs::read_link(format!("/proc/{number}/fd/{descriptor}")) else { return Ok(None) };
+    let Some(target) = descriptor_target(pid, descriptor)? else { return Ok(None) };
     Ok(target.to_str().and_then(|text| text.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()))
+}
+
+/// What is behind a descriptor of a process: an absolute path, or a name such as `pipe:[12]`.
+pub(crate) fn descriptor_target(pid: Pid, descriptor: i32) -> io::Result<Option<PathBuf>> {
+    // Following the link could ask a faulty disk, which may hang.
+    Ok(in_proc(pid)?.and_then(|number| fs::read_link(format!("/proc/{number}/fd/{descriptor}")).ok()))
+}
+
+/// The number and the first argument of the system call in which a thread sleeps. Returns `None` if the
+/// thread runs, is stopped, or cannot be examined.
+pub(crate) fn blocking_call(process: Pid, thread: Pid) -> Option<(i64, u64)> {
+    let directory = thread_directory(process, thread)?;
+    // See proc_pid_syscall(5).
+    let call = fs::read_to_string(directory.join("syscall")).ok()?;
+    let mut words = call.split(' ');
+    let number = words.next()?.parse().ok()?;
+    let argument = u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok()?;
+    matches!(read(&directory.join("stat")).ok()??.state, 'S' | 'D').then_some((number, argument))
+}
+
+/// The directory of a thread in the mounted `/proc`, which may number the threads differently.
+fn thread_directory(process: Pid, thread: Pid) -> Option<PathBuf> {
+    let number = in_proc(process).ok()??;
+    if number == process {
+        return Some(format!("/proc/{process}/task/{thread}").into());
+    }
+    let is_thread = |directory: &PathBuf| {
+        let status = parse::<Status>(directory.join("status")).ok().flatten();
+        status.and_then(|status| status.nspid).is_some_and(|ids| ids[1..].contains(&thread.as_raw()))
+    };
+    fs::read_dir(format!("/proc/{number}/task")).ok()?.flatten().map(|entry| entry.path()).find(is_thread)
 }
 
 /// The path of the `stat` file of a process, for receipts and messages.

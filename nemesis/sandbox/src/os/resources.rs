@@ -8,7 +8,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
@@ -130,24 +129,21 @@ pub fn used_threads(pid: Pid) -> u64 {
     status.threads + zombies.count() as u64
 }
 
-/// The CPU time and the resident bytes of all running descendants of this process. The time includes the
-/// children that they have reaped.
-pub fn used_by_descendants() -> (Duration, u64) {
-    let Ok(Some(own)) = proc::parse::<Stat>("/proc/self/stat") else { return (Duration::ZERO, 0) };
+/// The resident bytes of all running descendants of this process.
+pub fn bytes_of_descendants() -> u64 {
+    let Ok(Some(own)) = proc::parse::<Stat>("/proc/self/stat") else { return 0 };
     let mut others: Vec<_> = all_processes().collect();
     let mut parents = vec![own.pid];
-    let mut ticks = 0;
     let mut kib = 0;
     while let Some(parent) = parents.pop() {
         for child in others.extract_if(.., |other| other.ppid == parent) {
-            ticks += child.utime + child.stime + (child.cutime + child.cstime).cast_unsigned();
             if let Ok(Some(status)) = proc::parse::<Status>(format!("/proc/{}/status", child.pid)) {
                 kib += status.vmrss.unwrap_or(0);
             }
             parents.push(child.pid);
         }
     }
-    (Duration::from_millis(10 * ticks), kib << 10)
+    kib << 10
 }
 
 static MEMORY_LIMITS: LazyLock<Vec<(PathBuf, u64)>> =

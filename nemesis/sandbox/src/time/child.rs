@@ -6,8 +6,7 @@
 
 use std::io;
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -29,7 +28,7 @@ pub struct Child {
 #[derive(Debug)]
 enum Reaper {
     Direct(std::process::Child),
-    Tracer { exit_status: Arc<SharedExitStatus>, pidfd: Pidfd, restarter: WaitRestarter },
+    Tracer { exit_status: Arc<SharedExitStatus>, pidfd: Pidfd },
 }
 
 impl Child {
@@ -53,12 +52,11 @@ impl Child {
         mut child: std::process::Child,
         exit_status: Arc<SharedExitStatus>,
         pidfd: Pidfd,
-        restarter: WaitRestarter,
     ) -> Self {
         let pid = pid_of(&child);
         let stdin = child.stdin.take();
         let stdout = child.stdout.take();
-        Self { stdin, stdout, pid, reaper: Reaper::Tracer { exit_status, pidfd, restarter } }
+        Self { stdin, stdout, pid, reaper: Reaper::Tracer { exit_status, pidfd } }
     }
 
     /// The process id.
@@ -115,58 +113,6 @@ impl Child {
         match &mut self.reaper {
             Reaper::Direct(child) => child.wait(),
             Reaper::Tracer { exit_status, .. } => Ok(*exit_status.wait()),
-        }
-    }
-
-    /// Returns the handle that restarts the waits of this process, or `None` if the waits are not traced.
-    pub(super) fn restarter(&self) -> Option<WaitRestarter> {
-        match &self.reaper {
-            Reaper::Direct(_) => None,
-            Reaper::Tracer { restarter, .. } => Some(restarter.clone()),
-        }
-    }
-}
-
-/// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. The
-/// tracer is blocked in `waitpid`, so it is notified by a signal to one of the traced processes, which it
-/// intercepts.
-#[derive(Clone, Debug)]
-pub(super) struct WaitRestarter(Arc<Mutex<Pidfd>>);
-
-impl WaitRestarter {
-    /// Creates a restarter that sends its signals to this process until the tracer chooses another process.
-    pub(super) fn new(process: Pidfd) -> Self {
-        Self(Arc::new(Mutex::new(process)))
-    }
-
-    /// Whether the tracer or the [`Child`] still exists.
-    pub(super) fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
-    }
-
-    /// If the process that receives the signals has ended, chooses one of the `traced` processes instead.
-    pub(super) fn choose(&self, mut traced: impl Iterator<Item = Pid>) {
-        let mut process = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if matches!(process.ends_within(Duration::ZERO), Ok(false)) {
-            return;
-        }
-        // `traced` also contains the ids of threads, but a pidfd can be opened only for the main thread of a
-        // process.
-        if let Some(other) = traced.find_map(|pid| Pidfd::open(pid).ok()) {
-            *process = other;
-        }
-    }
-
-    /// An arbitrary value that is sent with the SIGSTOP. The tracer distinguishes it from a real SIGSTOP by
-    /// this value.
-    pub(super) const MARK: usize = 0x6e_7564_6765;
-
-    /// Makes the tracer restart the waits. If the process that receives the signal is paused, its waits
-    /// restart when the process is resumed. If this process has ended, the function does nothing.
-    pub(super) fn restart_waits(&self) -> io::Result<()> {
-        match self.0.lock().unwrap_or_else(PoisonError::into_inner).queue(Signal::SIGSTOP, Self::MARK) {
-            Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
-            other => other,
         }
     }
 }

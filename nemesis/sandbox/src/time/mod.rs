@@ -30,7 +30,7 @@
 //! skewed, the timeouts of a process would not match its clock. On a real machine, timeouts always match the
 //! clock. So if MONOTONIC can be skewed, a seccomp filter stops each thread that begins a wait with a
 //! timeout. A tracer thread of the harness then replaces the timeout, so that the wait ends at the right time
-//! on the skewed clock. When a fault changes the clock, the tracer interrupts all current waits. The
+//! on the skewed clock. When a fault changes the clock, the tracer interrupts all such waits. The
 //! interrupted waits start again with their remaining time.
 //!
 //! # Rules for maintainers

@@ -18,7 +18,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::{Child, Clock, ClockChange, ClockLevel, NodeClock, stepper};
 use crate::os::{Defect, MissingCapability, ProbeError};
@@ -38,13 +38,17 @@ const WAIT: Duration = Duration::from_millis(400);
 const ATTEMPTS: usize = 3;
 
 /// Runs the probe, which responds to requests until the standard input ends. Alternatively, runs the
-/// self-test that [`test()`] requests.
+/// self-test that [`test()`] or [`test_stepping`] requests.
 pub fn main() -> ExitCode {
     if let Some(argument) = std::env::args().nth(2) {
-        let level = if argument == "waits" { ClockLevel::Waits } else { ClockLevel::Reads };
-        let result = self_test(level).map_err(|error| {
-            error.downcast().map_or_else(|error| missing(level, &error), ProbeError::Defect)
-        });
+        let level = if argument == "reads" { ClockLevel::Reads } else { ClockLevel::Waits };
+        let result = if argument == "steps" {
+            stepped_self_test().map_err(|error| cannot_step(&error))
+        } else {
+            self_test(level).map_err(|error| {
+                error.downcast().map_or_else(|error| missing(level, &error), ProbeError::Defect)
+            })
+        };
         let result = postcard::to_vec(&result).expect("a result encodes into memory");
         return ExitCode::from(u8::from(io::stdout().write_all(&result).is_err()));
     }
@@ -230,11 +234,46 @@ impl ClockReading {
 ///
 /// The machine cannot skew the clocks of a process at this level, or the clock hook has a defect.
 pub fn test(level: ClockLevel) -> Result<(), ProbeError> {
-    let mut command = ProbeProcess::command();
-    command.arg(if level == ClockLevel::Waits { "waits" } else { "reads" });
-    let output = command.stdin(Stdio::null()).output().map_err(|error| missing(level, &error))?;
-    let no_result = format!("the self-test ended without a result: {}", output.status);
-    postcard::from_bytes(&output.stdout).map_err(|_| missing(level, &no_result))?
+    let argument = if level == ClockLevel::Waits { "waits" } else { "reads" };
+    run_self_test(argument).map_err(|error| missing(level, &error))?
+}
+
+/// Like [`test()`], but steps the time of the probe.
+///
+/// # Errors
+///
+/// The machine does not allow stepping.
+pub fn test_stepping() -> Result<(), ProbeError> {
+    run_self_test("steps").map_err(|error| cannot_step(&error))?
+}
+
+fn run_self_test(argument: &str) -> io::Result<Result<(), ProbeError>> {
+    let output = ProbeProcess::command().arg(argument).stdin(Stdio::null()).output()?;
+    postcard::from_bytes(&output.stdout)
+        .map_err(|_| io::Error::other(format!("the self-test ended without a result: {}", output.status)))
+}
+
+fn cannot_step(what: &dyn std::fmt::Display) -> ProbeError {
+    MissingCapability::new(&format!("failed to step a process: {what}"), crate::os::remedy()).into()
+}
+
+/// Returns in the stepped child. A wait of ten seconds must take just that on the clocks of the harness, and
+/// much less in real time. Clock faults must work as well.
+fn stepped_self_test() -> io::Result<()> {
+    const LONG_WAIT: Duration = Duration::from_secs(10);
+    stepper::enter(1, 1, 1, false, &|status| status)?;
+    let clock = NodeClock::new(ClockLevel::Waits)?;
+
+    let mut probe = ProbeProcess::start(&clock)?;
+    let began = SystemTime::now();
+    let stepped = probe.wait(LONG_WAIT)?;
+    let real = began.elapsed().unwrap_or_default();
+    if stepped.abs_diff(LONG_WAIT) > WAIT || real >= LONG_WAIT {
+        let text =
+            format!("a wait of {LONG_WAIT:?} took {stepped:?} of stepped time, and {real:?} of real time");
+        return Err(io::Error::other(text));
+    }
+    test_skews(&clock, &mut probe, ClockLevel::Waits)
 }
 
 fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> ProbeError {
@@ -243,8 +282,10 @@ fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> ProbeError {
 
 fn self_test(level: ClockLevel) -> io::Result<()> {
     let clock = NodeClock::new(level)?;
-    let mut probe = ProbeProcess::start(&clock)?;
+    test_skews(&clock, &mut ProbeProcess::start(&clock)?, level)
+}
 
+fn test_skews(clock: &NodeClock, probe: &mut ProbeProcess, level: ClockLevel) -> io::Result<()> {
     // A step of the time of day must show in a reading of the clock.
     clock.skew(Clock::Realtime, ClockChange::Step { offset_ns: STEP_NS })?;
     let seen = probe.read(Clock::Realtime)?.offset_ns();

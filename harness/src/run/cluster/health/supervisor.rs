@@ -22,6 +22,8 @@ use crate::run::observer::Observer;
 
 /// Time between two checks for nodes that ended by themselves.
 pub(crate) const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
+/// Time between two looks at a node that has booted, but is still busy.
+const IDLE_PERIOD: Duration = Duration::from_millis(5);
 
 /// Passes what the other parts have noticed about the nodes on to the history.
 pub(crate) struct Supervisor {
@@ -209,16 +211,26 @@ impl Supervisor {
     /// Whether the boot has shown so far that the system cannot be stepped. The next check records the
     /// reason.
     pub(crate) fn cannot_be_stepped(&self) -> bool {
-        for &node in &self.ids {
-            let Some(clock) = self.clocks.get(node) else { continue };
-            // This also reads the notices of the stepper.
+        for &node in self.ids.iter().filter(|&&node| self.clocks.get(node).is_some()) {
+            // This reads the notices of the stepper.
             self.errors.refresh(node);
-            if clock.busy() >= FREE_COMPUTING {
-                let reason =
-                    format!("{node} has not slept for {FREE_COMPUTING:?} of CPU time during its boot");
-                self.clocks.set_obstacle_to_stepping(reason);
-            }
         }
         self.clocks.has_obstacle_to_stepping()
+    }
+
+    /// In a stepped run whose nodes serve, waits until each has been idle. A boot may compute for any time,
+    /// but a server that goes on without sleeping busy-polls by design, and cannot be stepped.
+    pub(crate) async fn await_idle_nodes(&self) {
+        for &node in &self.ids {
+            let Some(clock) = self.clocks.get(node) else { continue };
+            let of_boot = clock.busy();
+            while clock.is_polling() || !clock.busy().is_zero() {
+                if clock.busy() >= of_boot + FREE_COMPUTING {
+                    let reason = format!("{node} never sleeps, even after its boot");
+                    return self.clocks.set_obstacle_to_stepping(reason);
+                }
+                tokio::time::sleep(IDLE_PERIOD).await;
+            }
+        }
     }
 }

@@ -8,7 +8,7 @@ use super::tracee::Tracee;
 
 pub(crate) const SECOND_NS: i64 = 1_000_000_000;
 
-/// The first five arguments of a system call. The tracer never needs the sixth.
+/// The first five arguments of a system call. The tracer hardly ever needs the sixth.
 pub(crate) type Arguments = [u64; 5];
 
 /// The system call at which a thread is stopped. A call that the kernel restarts is equal to the interrupted
@@ -53,6 +53,12 @@ pub(crate) fn read_timespec(tracee: Tracee, address: u64) -> Option<i64> {
 pub(crate) fn read_timeval(tracee: Tracee, address: u64) -> Option<i64> {
     let [seconds, microseconds] = read_pair(tracee, address)?;
     in_ns(seconds, microseconds.saturating_mul(1_000))
+}
+
+/// Like [`read_timeval`], for a call that refuses a million microseconds or more.
+pub(crate) fn read_normal_timeval(tracee: Tracee, address: u64) -> Option<i64> {
+    let [_, microseconds] = read_pair(tracee, address)?;
+    read_timeval(tracee, address).filter(|_| microseconds < 1_000_000)
 }
 
 fn in_ns(seconds: i64, ns: i64) -> Option<i64> {

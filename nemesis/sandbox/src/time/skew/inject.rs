@@ -11,13 +11,12 @@
 //! page to which a tracer writes.
 //!
 //! The functions themselves stay, so the hook can call them. Programs without a C library can be hooked as
-//! well. Only the harness of a stepped run [patches](divert_own) a function of its own vDSO.
+//! well. Only the harness of a stepped run gets a function of its vDSO [overwritten](divert).
 
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::FileExt;
 
+use nix::sys::mman::{ProtFlags, mprotect};
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use nix::unistd::Pid;
 
@@ -25,7 +24,7 @@ use super::page::{PAGE_BYTES, Page};
 use super::tracee::Tracee;
 use super::vdso::{HEADER_BYTES, InvalidImage, Patch, Vdso, length};
 use super::{arch, hook};
-use crate::os::Pidfd;
+use crate::os::{Pidfd, proc};
 
 /// The unit of the layout, so that each part can have its own protection on every kernel.
 const PAGE: u64 = arch::PAGE_BYTES_MAX;
@@ -38,11 +37,7 @@ const WORDS_MAX: u64 = 1 << 20;
 /// not hooked.
 pub(crate) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
     let descriptor = page.descriptor().as_raw_fd();
-    if !tracee.is_64_bit()? {
-        return Err(io::Error::other("clock faults do not support 32-bit programs"));
-    }
-    let (_, address) = find_auxiliary(tracee, libc::AT_SYSINFO_EHDR)?;
-    let vdso = read_vdso(tracee, address)?;
+    let (address, vdso) = find_vdso(tracee)?;
     let layout = MemoryLayout::new(tracee, address, &vdso)?;
     let hook_at = layout.build(page)?;
     if once {
@@ -57,6 +52,25 @@ pub(crate) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
         tracee.patch(address + offset, &bytes).context("change the symbols of the vDSO")?;
     }
     Ok(())
+}
+
+/// Returns the address of a system call instruction in a process that is stopped at its first instruction.
+pub(super) fn find_call_instruction(tracee: Tracee) -> io::Result<u64> {
+    let (address, vdso) = find_vdso(tracee)?;
+    Ok(address + call_instruction(&vdso)?)
+}
+
+fn call_instruction(vdso: &Vdso) -> io::Result<u64> {
+    vdso.syscall_instruction()
+        .ok_or_else(|| io::Error::other("the kernel's vDSO contains no system call instruction"))
+}
+
+fn find_vdso(tracee: Tracee) -> io::Result<(u64, Vdso)> {
+    if !tracee.is_64_bit()? {
+        return Err(io::Error::other("clock faults do not support 32-bit programs"));
+    }
+    let (_, address) = find_auxiliary(tracee, libc::AT_SYSINFO_EHDR)?;
+    Ok((address, read_vdso(tracee, address)?))
 }
 
 /// Finds an entry of the auxiliary vector on the initial stack. Returns the position of its value, and the
@@ -82,17 +96,42 @@ pub(crate) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)
     Err(io::Error::other("the process has no vDSO; boot the kernel without vdso=0"))
 }
 
-/// Makes a function of this process's own vDSO jump to `target`. No other thread may be executing it.
+/// Makes a function of the vDSO jump to `target`, in a stopped child that this process has forked.
+///
+/// Only a tracer can always do that. Since Linux 7.1, a process may not write to its own code through
+/// `/proc/self/mem`, and the kernel may seal the vDSO against mprotect(2).
+pub(crate) fn divert(child: Tracee, function: &'static str, target: u64) -> io::Result<()> {
+    for (address, bytes) in diversion(function, target)? {
+        child.patch(address, &bytes).context("change the vDSO")?;
+    }
+    Ok(())
+}
+
+/// Like [`divert`], for this process, which must have only one thread. Fails without a change if the vDSO is
+/// sealed. It does not synchronize the instruction cache, which only x86-64 does by itself.
 pub(crate) fn divert_own(function: &'static str, target: u64) -> io::Result<()> {
+    let patches = diversion(function, target)?;
+    let vdso = proc::vdso(Pid::this())?;
+    let start = std::ptr::NonNull::new(vdso.start as *mut _).ok_or(io::ErrorKind::NotFound)?;
+    let length = (vdso.end - vdso.start) as usize;
+    let of_code = ProtFlags::PROT_READ | ProtFlags::PROT_EXEC;
+
+    // SAFETY: the patches lie within the vDSO, which stays executable, and no other thread can be in it.
+    unsafe {
+        mprotect(start, length, of_code | ProtFlags::PROT_WRITE)?;
+        for (address, bytes) in patches {
+            std::ptr::copy_nonoverlapping(bytes.as_ptr(), address as *mut u8, bytes.len());
+        }
+        Ok(mprotect(start, length, of_code)?)
+    }
+}
+
+/// The addresses and the new bytes with which a function in the vDSO of this process jumps to `target`.
+fn diversion(function: &'static str, target: u64) -> io::Result<Vec<(u64, Vec<u8>)>> {
     // SAFETY: the call takes only an integer.
     let address = unsafe { libc::getauxval(libc::AT_SYSINFO_EHDR) };
     let patches = read_vdso(Tracee(Pid::this()), address)?.divert(function, target).map_err(damaged)?;
-    // Through this file, the kernel also writes to code, and synchronizes the instruction cache.
-    let memory = File::options().write(true).open("/proc/self/mem")?;
-    for patch in patches {
-        memory.write_all_at(&patch.bytes, address + patch.offset)?;
-    }
-    Ok(())
+    Ok(patches.into_iter().map(|Patch { offset, bytes }| (address + offset, bytes)).collect())
 }
 
 fn damaged(what: InvalidImage) -> io::Error {
@@ -119,10 +158,7 @@ struct MemoryLayout<'a> {
 
 impl<'a> MemoryLayout<'a> {
     fn new(tracee: Tracee, vdso_address: u64, vdso: &'a Vdso) -> io::Result<Self> {
-        let instruction = vdso
-            .syscall_instruction()
-            .ok_or_else(|| io::Error::other("the kernel's vDSO contains no system call instruction"))?;
-        let instruction = vdso_address + instruction;
+        let instruction = vdso_address + call_instruction(vdso)?;
         let length = 2 * PAGE;
         let protection = libc::PROT_READ | libc::PROT_WRITE;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;

@@ -2,9 +2,9 @@
 //! continued.
 //!
 //! ```text
-//! fork ─ inherit the page's descriptor ─ PTRACE_TRACEME ─ [filter] ─ exec ⏸ hook, and then
-//!     for Reads: detach
-//!     for Waits: detach stopped, seize, trace
+//! fork ─ inherit the page's descriptor ─ PTRACE_TRACEME ─ [filter] ─ exec ⏸ and then
+//!     for Reads: hook, detach
+//!     for Waits: detach blocked, seize, hook, trace
 //! ```
 //! With PTRACE_TRACEME, the thread that started the process becomes the tracer of the process. So a single
 //! thread starts, hooks and continues the process. The new process must not stop itself before exec. Until
@@ -13,27 +13,34 @@
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::{io, thread};
 
 use nix::sys::ptrace;
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
 
+use super::alarm::Alarm;
 use super::page::Page;
 use super::tracee::Tracee;
 use super::{filter, inject, readings, tracer};
 use crate::os::Pidfd;
 use crate::time::ClockLevel;
-use crate::time::child::{Child, SharedExitStatus, WaitRestarter, pid_of};
+use crate::time::child::{Child, SharedExitStatus, pid_of};
 
-/// Starts a program whose clocks are controlled by the control page `page`.
-pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<Child> {
-    match level {
-        _ if page.is_stepped() => crate::time::stepper::spawn(&mut command, page),
-        ClockLevel::Reads => start(&mut command, level, page).map(Child::untraced),
-        ClockLevel::Waits => traced(command, page),
-    }
+/// Starts a program whose clocks are controlled by the control page `page`. If a thread of the harness
+/// traces the program, the result has its alarm, which lasts as long as that thread.
+pub(super) fn launch(
+    mut command: Command,
+    level: ClockLevel,
+    page: &Arc<Page>,
+) -> io::Result<(Child, Weak<Alarm>)> {
+    let child = match level {
+        _ if page.is_stepped() => crate::time::stepper::spawn(&mut command, page)?,
+        ClockLevel::Reads => Child::untraced(start(&mut command, level, page)?),
+        ClockLevel::Waits => return traced(command, page),
+    };
+    Ok((child, Weak::new()))
 }
 
 /// Starts a program and hooks it at its first instruction. With [`ClockLevel::Reads`], the program then
@@ -82,34 +89,42 @@ fn hook(tracee: Tracee, level: ClockLevel, page: &Page) -> io::Result<()> {
             )));
         }
     }
-    inject::hook(tracee, page, level == ClockLevel::Reads)?;
     match level {
-        ClockLevel::Reads => Ok(ptrace::detach(tracee.0, None)?),
-        ClockLevel::Waits => tracer::seize(tracee.0),
+        ClockLevel::Reads => {
+            inject::hook(tracee, page, true)?;
+            Ok(ptrace::detach(tracee.0, None)?)
+        }
+        ClockLevel::Waits => {
+            tracer::seize_again(tracee)?;
+            inject::hook(tracee, page, false)?;
+            Ok(ptrace::cont(tracee.0, None)?)
+        }
     }
 }
 
 /// Starts a program from a new thread, which then traces the program.
-fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<Child> {
+fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<(Child, Weak<Alarm>)> {
     let (sender, receiver) = mpsc::sync_channel(1);
     let page = Arc::clone(page);
-    let exit_status = Arc::new(SharedExitStatus::default());
-    thread::Builder::new().name("clock tracer".into()).spawn({
-        let exit_status = Arc::clone(&exit_status);
-        move || {
-            let child = start(&mut command, ClockLevel::Waits, &page).and_then(|child| {
-                let pidfd = Pidfd::open(pid_of(&child))?;
-                Ok((WaitRestarter::new(pidfd.try_clone()?), pidfd, child))
-            });
-            let leader = child.as_ref().ok().map(|(restarter, _, child)| (restarter.clone(), pid_of(child)));
-            // If the program could not be started or the caller has ended, the tracer thread exits. The
-            // kernel then kills any process that this thread traces.
-            if let (Ok(()), Some((restarter, leader))) = (sender.send(child), leader) {
-                tracer::trace(leader, page, &exit_status, &restarter);
-            }
+
+    // If the program cannot be started or the caller has ended, the thread exits. The kernel then kills any
+    // process that it traces.
+    thread::Builder::new().name("clock tracer".into()).spawn(move || {
+        let started = Alarm::new().and_then(|alarm| {
+            let child = start(&mut command, ClockLevel::Waits, &page)?;
+            Ok((Arc::new(alarm), Pidfd::open(pid_of(&child))?, child))
+        });
+        let (alarm, pidfd, child) = match started {
+            Ok(started) => started,
+            Err(error) => return drop(sender.send(Err(error))),
+        };
+
+        let leader = pid_of(&child);
+        let exit_status = Arc::new(SharedExitStatus::default());
+        let child = Child::traced(child, Arc::clone(&exit_status), pidfd);
+        if sender.send(Ok((child, Arc::downgrade(&alarm)))).is_ok() {
+            tracer::trace(leader, page, &exit_status, &alarm);
         }
     })?;
-    let (restarter, pidfd, child) =
-        receiver.recv().map_err(|_| io::Error::other("the tracer thread panicked"))??;
-    Ok(Child::traced(child, exit_status, pidfd, restarter))
+    receiver.recv().map_err(|_| io::Error::other("the tracer thread panicked"))?
 }

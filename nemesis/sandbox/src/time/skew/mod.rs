@@ -31,14 +31,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::process::Command;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::unistd::Pid;
 
-use super::child::{Child, WaitRestarter};
+use super::child::Child;
 use super::{Clock, ClockChange, ClockLevel, Notice, stepper};
+use alarm::Alarm;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};
 use page::Page;
@@ -50,7 +51,7 @@ pub struct NodeClock {
     page: Arc<Page>,
     active: Mutex<ActiveChanges>,
     /// One for each program that was started, because each has its own tracer.
-    restarters: Mutex<Vec<WaitRestarter>>,
+    alarms: Mutex<Vec<Weak<Alarm>>>,
 }
 
 /// The clocks that are skewed, each with its strobe if it has one.
@@ -68,7 +69,7 @@ impl NodeClock {
             level,
             page: stepper::next_page().map_or_else(|| Page::new(0).map(Arc::new), Ok)?,
             active: Mutex::default(),
-            restarters: Mutex::default(),
+            alarms: Mutex::default(),
         })
     }
 
@@ -104,10 +105,10 @@ impl NodeClock {
     ///
     /// The same errors as [`spawn`](Self::spawn).
     pub fn spawn_with_same_clocks(&self, command: Command) -> io::Result<Child> {
-        let child = launch(command, self.level, &self.page)?;
-        let mut restarters = self.restarters();
-        restarters.retain(WaitRestarter::is_in_use);
-        restarters.extend(child.restarter());
+        let (child, alarm) = launch(command, self.level, &self.page)?;
+        let mut alarms = self.alarms();
+        alarms.push(alarm);
+        alarms.retain(|alarm| alarm.strong_count() > 0);
         Ok(child)
     }
 
@@ -180,11 +181,11 @@ impl NodeClock {
     }
 
     fn restart_waits(&self) -> io::Result<()> {
-        self.restarters().iter().try_for_each(WaitRestarter::restart_waits)
+        self.alarms().iter().filter_map(Weak::upgrade).try_for_each(|alarm| alarm.report_clock_change())
     }
 
-    fn restarters(&self) -> MutexGuard<'_, Vec<WaitRestarter>> {
-        self.restarters.lock().unwrap_or_else(PoisonError::into_inner)
+    fn alarms(&self) -> MutexGuard<'_, Vec<Weak<Alarm>>> {
+        self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since
@@ -218,6 +219,12 @@ impl NodeClock {
     /// In a stepped run, the CPU time that the node has used since it was last idle.
     pub fn busy(&self) -> Duration {
         self.page.busy()
+    }
+
+    /// In a stepped run, whether a thread of the node has been polling its clock since the node was last
+    /// idle.
+    pub fn is_polling(&self) -> bool {
+        self.page.is_polling()
     }
 
     fn active(&self) -> MutexGuard<'_, ActiveChanges> {

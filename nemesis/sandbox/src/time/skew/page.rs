@@ -10,6 +10,7 @@
 //!   40  alarm: i64   in a stepped run, the tick at which the step controller wants to wake
 //!   48  runs: u64    in a stepped run, a number that rises whenever the node has run
 //!   56  has_trace: u32    whether the node writes a trace
+//!   60  is_polling: u32   in a stepped run, whether a thread of the node is polling its clock
 //!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of stepped time
 //! 1024  the seccomp filter for the timeouts of sockets
 //! ```
@@ -54,6 +55,10 @@ pub(crate) const TICK_NS: i64 = 1_000_000;
 /// `gettimeofday` can show. Later ones add about 8 ns, so that no clock gets a whole tick ahead of the
 /// others.
 pub(crate) const COARSE_READINGS: i64 = 500;
+/// A thread that polls its clock would never leave the CPU. So at every reading of its machine with a
+/// multiple of this number, the hook stops for the stepper: it yields, with [`SAMPLE_MARK`] as the argument.
+pub(crate) const READINGS_PER_SAMPLE: i64 = 256;
+pub(crate) const SAMPLE_MARK: u64 = 0x736d_0000;
 /// Each reading is up to 7 ns early, by a hash of the time with this odd factor. Entropy sources, such as
 /// that of Go's FIPS module, refuse a clock without jitter.
 pub(crate) const JITTER_FACTOR: u64 = 0x5851_f42d_4c95_7f2d;
@@ -79,7 +84,7 @@ struct Layout {
     alarm: AtomicI64,
     runs: AtomicU64,
     has_trace: AtomicU32,
-    unused: AtomicU32,
+    is_polling: AtomicU32,
     entries: [PageEntry; CLOCKS],
 }
 
@@ -208,6 +213,14 @@ impl Page {
 
     pub(crate) fn set_busy(&self, time: Duration) {
         self.layout().busy_ns.store(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_polling(&self) -> bool {
+        self.layout().is_polling.load(Ordering::Relaxed) != 0
+    }
+
+    pub(crate) fn set_polling(&self, is_polling: bool) {
+        self.layout().is_polling.store(is_polling.into(), Ordering::Relaxed);
     }
 
     /// See [`stepper::set_alarm`](crate::time::stepper::set_alarm).

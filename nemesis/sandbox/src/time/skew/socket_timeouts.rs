@@ -5,17 +5,20 @@
 //!
 //! Stopping a program at every `read` and `write` is expensive. So a process gets the filter for these
 //! [`TRANSFERS`] only when it first sets a timeout: the tracer turns that call into one of seccomp(2).
+//! A process that only receives such a socket lacks the filter, so its timeouts are
+//! [left to the kernel](SocketTimeouts::give_up_on_strays), and reported.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::time::Duration;
 
 use nix::unistd::Pid;
 
-use super::arguments::{SystemCall, read_timeval, timeval};
+use super::arguments::{SystemCall, read_normal_timeval, timeval};
 use super::filter::{self, Timed};
 use super::page::{FILTER_AT, Page};
 use super::tracee::Tracee;
-use crate::os::proc;
+use crate::os::{Pidfd, proc};
 
 /// The condition under which the filter stops `setsockopt` and `getsockopt`.
 pub(super) const OPTIONS: Timed = Timed::IfAny(2, &OPTION_NUMBERS);
@@ -64,6 +67,8 @@ pub(crate) struct SocketTimeouts {
     by_socket: HashMap<u64, [i64; 2]>,
     /// The processes that have the filter for transfers.
     filtered: HashSet<Pid>,
+    /// The sockets whose timeouts the kernel has got after all.
+    left_to_kernel: HashSet<u64>,
 }
 
 /// What is left to do when a call returns.
@@ -103,7 +108,7 @@ pub(super) fn expired_result(call: &SystemCall) -> i64 {
 impl SocketTimeouts {
     /// Whether no socket has ever had a timeout.
     pub(crate) fn is_unused(&self) -> bool {
-        self.by_socket.is_empty()
+        self.by_socket.is_empty() && self.left_to_kernel.is_empty()
     }
 
     pub(super) fn forget(&mut self, process: Pid) {
@@ -122,6 +127,9 @@ impl SocketTimeouts {
         let call = registers.call();
         let [descriptor, _level, option, value, length] = call.arguments;
         let Some(socket) = proc::socket_inode(process, descriptor as i32)? else { return Ok(None) };
+        if self.left_to_kernel.contains(&socket) {
+            return Ok(None);
+        }
         let position = if matches!(option as i32, libc::SO_RCVTIMEO | RECEIVE_NEW) { RECEIVE } else { SEND };
 
         if call.number == libc::SYS_getsockopt {
@@ -137,7 +145,7 @@ impl SocketTimeouts {
             return Ok(None);
         }
 
-        let Some(ns) = read_timeval(tracee, value).filter(|_| length as u32 >= TIMEVAL_BYTES) else {
+        let Some(ns) = read_normal_timeval(tracee, value).filter(|_| length as u32 >= TIMEVAL_BYTES) else {
             return Ok(None);
         };
         if ns == 0 && !self.by_socket.contains_key(&socket) {
@@ -170,6 +178,39 @@ impl SocketTimeouts {
         };
         let accepts = matches!(call.number, libc::SYS_accept | libc::SYS_accept4);
         Ok((Some(timeouts[position]).filter(|&ns| ns > 0), accepts.then_some(Unfinished::Accept(timeouts))))
+    }
+
+    /// Finds the *strays*: threads without the filter that are blocked on a socket with a timeout, which
+    /// would never expire. The kernel gets the timeouts of their sockets, and so counts them in real time.
+    /// `threads` has each thread after its process.
+    pub(super) fn give_up_on_strays(
+        &mut self,
+        threads: impl Iterator<Item = (Pid, Pid)>,
+        page: &Page,
+    ) -> Vec<Pid> {
+        let mut strays = Vec::new();
+        let mut sockets = Vec::new();
+        for (process, thread) in threads.filter(|(process, _)| !self.filtered.contains(process)) {
+            let Some((socket, descriptor)) = self.awaited_socket(process, thread) else { continue };
+            page.unhooked.add_fixed_timer(process, "a socket whose timeout another process has set");
+            if set_in_kernel(process, descriptor, self.by_socket[&socket]).is_ok() {
+                strays.push(thread);
+                sockets.push(socket);
+            }
+        }
+
+        self.by_socket.retain(|socket, _| !sockets.contains(socket));
+        self.left_to_kernel.extend(sockets);
+        strays
+    }
+
+    /// The inode and the descriptor of the socket on which a thread is blocked, if that transfer has a
+    /// timeout.
+    fn awaited_socket(&self, process: Pid, thread: Pid) -> Option<(u64, i32)> {
+        let (number, descriptor) = proc::blocking_call(process, thread)?;
+        let (_, position) = TRANSFERS.into_iter().find(|&(transfer, _)| transfer == number)?;
+        let socket = proc::socket_inode(process, descriptor as i32).ok()??;
+        (self.by_socket.get(&socket)?[position] > 0).then_some((socket, descriptor as i32))
     }
 
     /// Completes a call that has returned.
@@ -223,4 +264,12 @@ fn install_filter(tracee: Tracee, process: Pid, page: &Page) -> io::Result<()> {
         program_at,
     ]);
     tracee.set_registers(registers)
+}
+
+/// Gives the kernel the timeouts of a socket.
+fn set_in_kernel(process: Pid, descriptor: i32, timeouts: [i64; 2]) -> io::Result<()> {
+    let socket = socket2::Socket::from(Pidfd::open(process)?.copy_descriptor(descriptor)?);
+    let timeout = |position: usize| Some(Duration::from_nanos(timeouts[position].cast_unsigned()));
+    socket.set_read_timeout(timeout(RECEIVE))?;
+    socket.set_write_timeout(timeout(SEND))
 }

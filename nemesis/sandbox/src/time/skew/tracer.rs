@@ -7,26 +7,25 @@
 //! [`SharedExitStatus`].
 //!
 //! ```text
-//! spawn ─ exec ─ hook ─ detach stopped ─ seize ─ continue ─┬─ start of a wait → replace its timeout
+//! spawn ─ exec ─ detach blocked ─ seize ─ hook ─ continue ─┬─ start of a wait → replace its timeout
 //!                                                          ├─ end of a wait   → restore its arguments
 //!                                                          ├─ exec            → hook again
 //!                                                          ├─ SIGSTOP         → stay stopped until SIGCONT
-//!                                                          └─ clock change    → restart all waits
+//!                                                          └─ the alarm       → restart the waits concerned
 //! ```
 //! A traced process reacts normally to SIGSTOP and SIGCONT only if it is traced with PTRACE_SEIZE. If the
 //! tracer thread ends, the kernel kills the traced processes.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io;
 use std::ops::Range;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::Duration;
-use std::{io, iter};
+use std::time::{Duration, Instant};
 
 use nix::sys::ptrace;
-use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
 
 use super::alarm::Alarm;
@@ -37,24 +36,15 @@ use super::tracee::{Tracee, unless_ended};
 use super::unhooked::name;
 use super::waits::Wait;
 use super::{inject, readings};
-use crate::time::child::{SharedExitStatus, WaitRestarter};
+use crate::os::proc;
+use crate::time::child::SharedExitStatus;
 use crate::time::{Notice, now_ns};
 
-/// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and
-/// continues it.
-pub(crate) fn seize(pid: Pid) -> io::Result<()> {
-    ptrace::detach(pid, Signal::SIGSTOP)?;
-    seize_stopped(pid)
-}
+/// The interval at which a tracer looks for [stray transfers](SocketTimeouts::give_up_on_strays).
+const STRAY_PERIOD: Duration = Duration::from_millis(100);
 
-/// Traces a child that stops itself or has been stopped, and continues it.
-pub(crate) fn seize_stopped(pid: Pid) -> io::Result<()> {
-    // `waitpid` also reports the stop of a process that is not traced, because this thread is the parent of
-    // the process.
-    match waitpid(pid, Some(WaitPidFlag::WUNTRACED))? {
-        WaitStatus::Stopped(..) => {}
-        other => return Err(io::Error::other(format!("expected the process to stop, not: {other:?}"))),
-    }
+/// Traces a process with PTRACE_SEIZE, and asks it to stop.
+pub(crate) fn seize(pid: Pid) -> nix::Result<()> {
     let options = ptrace::Options::PTRACE_O_TRACESYSGOOD
         | ptrace::Options::PTRACE_O_TRACESECCOMP
         | ptrace::Options::PTRACE_O_TRACECLONE
@@ -63,7 +53,27 @@ pub(crate) fn seize_stopped(pid: Pid) -> io::Result<()> {
         | ptrace::Options::PTRACE_O_TRACEEXEC
         | ptrace::Options::PTRACE_O_EXITKILL;
     ptrace::seize(pid, options)?;
-    Ok(kill(pid, Signal::SIGCONT)?)
+    ptrace::interrupt(pid)
+}
+
+/// Changes from PTRACE_TRACEME to PTRACE_SEIZE, for a process that is stopped at its first instruction.
+///
+/// The process has no tracer in between. It spends that time in a call that never returns, because anyone
+/// could continue a process that is only stopped.
+pub(super) fn seize_again(tracee: Tracee) -> io::Result<()> {
+    let at_start = tracee.registers()?;
+    let mut blocked = at_start;
+    blocked.prepare_call(inject::find_call_instruction(tracee)?, libc::SYS_ppoll, &[0; 5]);
+    tracee.set_registers(blocked)?;
+
+    ptrace::detach(tracee.0, None)?;
+    seize(tracee.0)?;
+    while let WaitStatus::Stopped(_, signal) = tracee.wait()? {
+        // A signal has come first. Any stop uses up the request to stop, so that is repeated.
+        ptrace::interrupt(tracee.0)?;
+        ptrace::cont(tracee.0, signal)?;
+    }
+    tracee.set_registers(at_start)
 }
 
 /// The state of all traced threads of a node.
@@ -106,26 +116,29 @@ impl TracedThread {
 }
 
 /// Traces a process and its descendants until all of them have ended.
-pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, restarter: &WaitRestarter) {
+pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, alarm: &Alarm) {
     let mut tracer = Tracer::new(page);
     tracer.threads.insert(leader, TracedThread::default());
-    let mut alarm = None;
-    // The newest threads come first, so that a child is known when its parent ends.
-    for (pid, status) in iter::from_fn(|| pending_events(true)).flat_map(|events| events.into_iter().rev()) {
-        if libc::WIFSTOPPED(status) {
-            let handled = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
-            let handled = handled.and_then(|()| tracer.set_alarm(&mut alarm, restarter));
-            if let Err(error) = Tracee(pid).unless_killed(handled) {
-                // The thread stays stopped, until the harness has read this and ends the run.
-                tracer.page.notify(&Notice::TracerFailed(error.to_string()));
+    let mut next_look = Instant::now();
+
+    while let Some(events) = pending_events(true) {
+        let mut handled = Ok(());
+        // The newest threads come first, so that a child is known when its parent ends.
+        for (pid, status) in events.into_iter().rev() {
+            if libc::WIFSTOPPED(status) {
+                let continued = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
+                handled = handled.and(Tracee(pid).unless_killed(continued));
+            } else {
+                tracer.ended(pid, status);
+                if pid == leader {
+                    exit_status.get_or_init(|| ExitStatus::from_raw(status));
+                }
             }
-        } else {
-            tracer.ended(pid, status);
-            // The restarter needs another process to signal if its current process has just ended.
-            restarter.choose(tracer.threads.keys().copied());
-            if pid == leader {
-                exit_status.get_or_init(|| ExitStatus::from_raw(status));
-            }
+        }
+
+        if let Err(error) = handled.and(tracer.answer(alarm, &mut next_look)) {
+            // A thread may stay stopped, until the harness has read this and ends the run.
+            tracer.page.notify(&Notice::TracerFailed(error.to_string()));
         }
     }
     // If the tracer never received the exit status of the main process, report SIGKILL. Otherwise the status
@@ -210,14 +223,6 @@ impl Tracer {
                     return request(libc::PTRACE_LISTEN, pid, 0);
                 }
             }
-            // A clock has changed. This signal is meant for the tracer, so it is not delivered.
-            (0, libc::SIGSTOP) if is_restart_request(pid) => {
-                self.interrupt_all(pid)?;
-                let thread = self.threads.entry(pid).or_default();
-                if let Some(wait) = &mut thread.wait {
-                    wait.interrupt(tracee)?;
-                }
-            }
             (0, signal) => {
                 deliver = signal;
                 if let Some(wait) = &mut thread.wait {
@@ -265,22 +270,74 @@ impl Tracer {
         Ok(())
     }
 
-    /// Sets the alarm to the first timeout of a socket. Most nodes have none, and so need no alarm.
-    fn set_alarm(&self, alarm: &mut Option<Alarm>, restarter: &WaitRestarter) -> io::Result<()> {
-        if self.sockets.is_unused() {
-            return Ok(());
+    /// Does what may have made the alarm ring, and sets the alarm again. `next_look` is when to look for
+    /// stray transfers.
+    fn answer(&mut self, alarm: &Alarm, next_look: &mut Instant) -> io::Result<()> {
+        if alarm.take_clock_change() {
+            self.timers.adjust(&self.page);
+            self.restart_waits()?;
         }
-        let alarm = match alarm {
-            Some(alarm) => alarm,
-            None => alarm.insert(Alarm::start(restarter.clone())?),
-        };
+        if self.sockets.is_unused() {
+            return alarm.set(None);
+        }
 
-        let first = self.threads.values().filter_map(|thread| thread.wait?.socket_deadline_ns()).min();
-        let mapping = self.page.mapping(libc::CLOCK_MONOTONIC);
-        let real = first.map(|fake_ns| mapping.map_or(fake_ns, |mapping| mapping.real_ns(fake_ns)));
-        let now = now_ns(libc::CLOCK_MONOTONIC)?;
-        alarm.set(real.map(|due| Duration::from_nanos(due.saturating_sub(now).max(0).cast_unsigned())));
+        if Instant::now() >= *next_look {
+            *next_look = Instant::now() + STRAY_PERIOD;
+            // The kernel reads the timeout of a socket only when a transfer begins.
+            for stray in self.give_up_on_strays() {
+                unless_ended(ptrace::interrupt(stray))?;
+            }
+        }
+        let first = self.expire_transfers()?;
+        alarm.set(Some(first.map_or(*next_look, |first| first.min(*next_look))))
+    }
+
+    /// Interrupts the waits that the kernel times, which then begin again with the current state of the
+    /// clock. Other calls are left alone, because an interruption would shorten a transfer.
+    fn restart_waits(&self) -> io::Result<()> {
+        for (&pid, thread) in &self.threads {
+            let (Some(wait), Some(process)) = (thread.wait, thread.process) else { continue };
+            // The tracer does not see the end of every wait, so the thread may be in a later call.
+            let is_elsewhere = || {
+                proc::blocking_call(process, pid).is_some_and(|(number, _)| number != wait.original.number)
+            };
+            if !socket_timeouts::is_transfer(&wait.original) && !is_elsewhere() {
+                unless_ended(ptrace::interrupt(pid))?;
+            }
+        }
         Ok(())
+    }
+
+    /// Ends the transfers whose timeout is due. Returns when the next one will be.
+    fn expire_transfers(&mut self) -> io::Result<Option<Instant>> {
+        let mapping = self.page.mapping(libc::CLOCK_MONOTONIC);
+        let now = now_ns(libc::CLOCK_MONOTONIC)?;
+
+        let mut times_left = Vec::new();
+        for (&pid, thread) in &mut self.threads {
+            let Some(wait) = thread.wait.as_mut().filter(|wait| !wait.is_expired) else { continue };
+            let Some(fake_ns) = wait.socket_deadline_ns() else { continue };
+            let left_ns = mapping.map_or(fake_ns, |mapping| mapping.real_ns(fake_ns)).saturating_sub(now);
+            if left_ns > 0 {
+                times_left.push(Duration::from_nanos(left_ns.cast_unsigned()));
+            } else {
+                wait.is_expired = true;
+                unless_ended(ptrace::interrupt(pid))?;
+            }
+        }
+        Ok(times_left.into_iter().min().and_then(|left| Instant::now().checked_add(left)))
+    }
+
+    /// See [`SocketTimeouts::give_up_on_strays`].
+    pub(crate) fn give_up_on_strays(&mut self) -> Vec<Pid> {
+        let unwatched = self
+            .threads
+            .iter()
+            .filter(|(_, thread)| thread.wait.and_then(|wait| wait.socket_deadline_ns()).is_none());
+        self.sockets.give_up_on_strays(
+            unwatched.filter_map(|(&pid, thread)| Some((thread.process?, pid))),
+            &self.page,
+        )
     }
 
     /// Lets a stopped thread continue, with this signal or with 0.
@@ -302,19 +359,11 @@ impl Tracer {
         let process = self.threads.keys().copied().find(contains).unwrap_or(pid);
         *self.threads.entry(pid).or_default().process.insert(process)
     }
-
-    /// Interrupts the waits of all threads except `but`. The interrupted waits restart immediately with the
-    /// current state of the clock.
-    fn interrupt_all(&self, but: Pid) -> io::Result<()> {
-        for &pid in self.threads.keys().filter(|&&pid| pid != but) {
-            unless_ended(ptrace::interrupt(pid))?;
-        }
-        Ok(())
-    }
 }
 
 /// Collects the pending wait status of each thread; `None` if there is none. If `blocks` is set, waits for
-/// the first one, so that `None` means that no traced process is left.
+/// the first one, so that `None` means that no traced process is left. A signal ends that wait with no
+/// status.
 ///
 /// `waitpid` always prefers the same threads. If each event were handled at once, busy threads could starve
 /// the others.
@@ -328,7 +377,7 @@ pub(crate) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
         // ptrace event.
         match unsafe { libc::waitpid(-1, &raw mut status, flags) } {
             pid @ 1.. => events.insert(Pid::from_raw(pid), status),
-            -1 if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => continue,
+            -1 if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => return Some(events),
             _ => return (!events.is_empty()).then_some(events),
         };
     }
@@ -336,13 +385,6 @@ pub(crate) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
 
 fn is_stop(signal: i32) -> bool {
     [libc::SIGSTOP, libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU].contains(&signal)
-}
-
-fn is_restart_request(pid: Pid) -> bool {
-    let Ok(info) = ptrace::getsiginfo(pid) else { return false };
-    // SAFETY: the kernel has filled the whole struct. The value is used only if the signal was queued.
-    let value = unsafe { info.si_value() };
-    info.si_code == libc::SI_QUEUE && value.sival_ptr as usize == WaitRestarter::MARK
 }
 
 fn request(request: libc::c_uint, pid: Pid, data: i32) -> io::Result<()> {

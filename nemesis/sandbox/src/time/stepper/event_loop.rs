@@ -15,7 +15,8 @@
 //!
 //! The invariant is that time passes only while the run is idle, so the load of the host cannot make a
 //! timeout expire. There are two exceptions, because a program that never blocks would stop the time for
-//! ever. A tick passes after a long burst of computing or of clock readings, and the run does not wait for a
+//! ever. A tick passes after a long burst of computing, or of clock readings that are no mere
+//! [polling](super::polling), and the run does not wait for a
 //! machine that is [over its CPU limit](super).
 //!
 //! While the [order](super::order) is fixed, no decision that the run can notice may depend on real time or
@@ -31,7 +32,7 @@
 //! | [`SystemCalls`] | what that thread's system call returns |
 //! | [`SteppedTimers`] | which timer fires when no thread is left |
 
-use std::io;
+use std::io::{self, PipeWriter, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -49,10 +50,10 @@ use super::processor::Processor;
 use super::request::StepperRequest;
 use super::scheduler::{Scheduler, ThreadEvent, ticks_allowed};
 use super::timers::{PendingTimer, SteppedTimers};
-use super::{ThreadMessage, release};
+use super::{HARNESS, ThreadMessage, attach, release};
 use crate::time::skew::page::Page;
 use crate::time::skew::tracee::{Tracee, unless_ended};
-use crate::time::skew::tracer::{Tracer, pending_events, seize_stopped};
+use crate::time::skew::tracer::{Tracer, pending_events};
 
 /// The real time between two measurements of the CPU time, and two looks for a signal.
 const MEASUREMENT_PERIOD: Duration = Duration::from_millis(10);
@@ -101,9 +102,9 @@ impl Stepper {
         Ok(stepper)
     }
 
-    /// Traces `child`, which must stop itself with SIGSTOP, until it ends. Then kills all its descendants,
-    /// and returns its exit status.
-    pub(super) fn run(mut self, child: Pid) -> io::Result<i32> {
+    /// Traces `child`, which must wait for a byte from `go_on`, until it ends. Then kills all its
+    /// descendants, and returns its exit status.
+    pub(super) fn run(mut self, child: Pid, go_on: PipeWriter) -> io::Result<i32> {
         self.root = child;
         let handled = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGTSTP]);
         (handled | Signal::SIGCHLD).thread_block()?;
@@ -116,7 +117,7 @@ impl Stepper {
         // The stepper's shortest sleeps last 20 µs, to which the kernel would otherwise add 50.
         nix::sys::prctl::set_timerslack(1000)?;
 
-        let ended = self.event_loop(&handled);
+        let ended = self.event_loop(&handled, go_on);
 
         // A process that was forked just now is not in the table, but reports its first stop. So kill
         // whatever still stops, until no traced process is left.
@@ -144,10 +145,11 @@ impl Stepper {
         ended
     }
 
-    fn event_loop(&mut self, handled: &SigSet) -> io::Result<i32> {
+    fn event_loop(&mut self, handled: &SigSet, mut go_on: PipeWriter) -> io::Result<i32> {
         let signals = SignalFd::with_flags(handled, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
-        seize_stopped(self.root)
-            .map_err(|error| io::Error::other(format!("this machine refuses ptrace: {error}")))?;
+        attach(self.root)?;
+        go_on.write_all(&[0])?;
+        drop(go_on);
         self.table.register(self.root)?;
         let cpu = self.processor.as_ref().map(|processor| processor.number);
         self.scheduler.begin_fixed_order(self.root, cpu, &self.table);
@@ -177,7 +179,7 @@ impl Stepper {
                 }
             }
 
-            watch.check(&self.timers, &mut self.table, &self.tracers);
+            watch.check(&self.timers, &mut self.table, &mut self.tracers);
         }
     }
 
@@ -234,7 +236,7 @@ impl Stepper {
             return false;
         }
         for (busy, Tracer { page, .. }) in self.table.busy.iter().zip(&self.tracers) {
-            let is_polling = !busy.is_over_cpu_limit && self.calls.is_polling(page);
+            let is_polling = !busy.is_over_cpu_limit && self.calls.has_used_up_its_readings(page);
             if is_polling || self.scheduler.has_used_up_its_tick(busy) {
                 tracing::debug!(machine = page.machine, is_polling, "a busy machine forces a tick");
                 return true;
@@ -308,7 +310,9 @@ impl Stepper {
         }
 
         // A thread that waits for idleness continues before any time passes.
-        if let Some(thread) = self.scheduler.take_idle_waiter() {
+        if !self.table.pollers.may_end_soon(self.tracers[HARNESS].page.ticks())
+            && let Some(thread) = self.scheduler.take_idle_waiter()
+        {
             return self.table.resume(thread);
         }
 
@@ -332,7 +336,11 @@ impl Stepper {
     }
 
     fn fire_timer(&mut self, timer: PendingTimer) -> io::Result<()> {
-        self.timers.fire(timer, &mut self.table, &mut self.tracers)
+        let Some(thread) = self.timers.fire(timer, &mut self.table, &mut self.tracers)? else {
+            return Ok(());
+        };
+        self.table.pollers.release(thread);
+        Tracee(thread).unless_killed(self.handle_stop(ThreadEvent::at_call(thread)))
     }
 
     /// Lets stepped time pass for all machines.
@@ -367,7 +375,7 @@ impl Stepper {
                     self.share_processor();
                 }
             }
-            StepperRequest::CheckTimers => obstacles::check_timers(&self.table, &self.tracers),
+            StepperRequest::CheckTimers => obstacles::check_timers(&self.table, &mut self.tracers),
             StepperRequest::Freeze => self.freeze(),
             StepperRequest::ListProcesses { machine, address } => {
                 reply(caller, address, &release::processes(&self.table, machine))?;

@@ -28,6 +28,7 @@ use procfs_core::process::Status;
 use super::HARNESS;
 use super::context_switches::Switch;
 use super::loopback::LoopbackQueue;
+use super::polling::Pollers;
 use crate::time::skew::assumptions::{DISK_THREADS, WokenBy, woken_by};
 use crate::time::skew::tracee::{has_ended, unless_ended};
 
@@ -52,7 +53,9 @@ pub(super) struct ThreadTable {
     pub withheld_replies: i64,
     /// One element per machine.
     pub busy: Vec<BusyTime>,
-    /// The CPU time of the run so far, except that of machines while they were over their CPU limit.
+    pub pollers: Pollers,
+    /// The CPU time of the run since this was last reset, except that of machines while they were over their
+    /// CPU limit.
     pub used: Duration,
     /// The threads that must be examined, each with whether it is known to have blocked since it last ran.
     suspects: BTreeMap<Pid, bool>,
@@ -158,6 +161,7 @@ impl ThreadTable {
     pub(super) fn forget(&mut self, thread: Pid) {
         self.wake(thread);
         self.threads.remove(&thread);
+        self.pollers.forget(thread);
         // The end of a process sends SIGCHLD to its parent, which may belong to another machine.
         self.is_signalled |= self.processes.remove(&thread).is_some();
     }

@@ -53,6 +53,7 @@ pub(super) fn release_nodes(table: &mut ThreadTable) {
         // must pass that on.
         for id in traced.extract_if(.., |id| ptrace::detach(*id, nix::sys::signal::SIGSTOP).is_ok()) {
             table.threads.remove(&id);
+            table.pollers.forget(id);
         }
     }
 }

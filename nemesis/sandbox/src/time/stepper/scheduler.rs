@@ -44,6 +44,13 @@ pub(super) struct ThreadEvent {
     pub status: i32,
 }
 
+impl ThreadEvent {
+    /// The stop with which the seccomp filter reports a system call.
+    pub(super) fn at_call(thread: Pid) -> Self {
+        Self { thread, status: libc::W_STOPCODE(libc::SIGTRAP | libc::PTRACE_EVENT_SECCOMP << 8) }
+    }
+}
+
 pub(super) struct Scheduler {
     /// The threads that have stopped and wait for the stepper, the oldest first.
     stops: Vec<ThreadEvent>,
@@ -254,6 +261,7 @@ impl Scheduler {
                     tracing::debug!(machine, cpu = ?since_idle, "a machine over its CPU limit is idle again");
                 }
                 table.busy[machine] = BusyTime::default();
+                table.pollers.end_episodes(machine);
             } else if !is_over_cpu_limit && since_idle >= self.cpu_limit {
                 tracing::debug!(machine, cpu = ?since_idle, "a machine is over its CPU limit");
                 table.busy[machine].is_over_cpu_limit = true;
@@ -265,6 +273,7 @@ impl Scheduler {
             }
 
             page.set_busy(table.busy[machine].since_idle);
+            page.set_polling(table.pollers.is_polling(machine));
             page.runs().fetch_add(std::mem::take(&mut table.has_run[machine]).into(), Ordering::Relaxed);
         }
         Ok(())

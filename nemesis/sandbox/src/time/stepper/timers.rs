@@ -78,6 +78,8 @@ enum TimerKind {
     Wait { rank: u64, thread: Pid },
     /// A timer of timerfd_create(2).
     TimerFd(TimerId),
+    /// The end of a thread's [parking](super::polling).
+    Parked { serial: u64, thread: Pid },
     /// This thread waits for the end of the tick, and so comes last.
     EndOfTick(Pid),
 }
@@ -181,13 +183,14 @@ impl SteppedTimers {
         pending.into_iter().min()
     }
 
-    /// Fires a timer. The caller has moved the clock to its deadline.
+    /// Fires a timer. The caller has moved the clock to its deadline. Returns the thread whose parking has
+    /// ended, if that was the timer.
     pub(super) fn fire(
         &mut self,
         timer: PendingTimer,
         table: &mut ThreadTable,
         tracers: &mut [Tracer],
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Pid>> {
         let PendingTimer { ticks, machine, kind, .. } = timer;
         let at_ms = self.elapsed_ns / TICK_NS;
         tracing::trace!(at_ms, waited_ms = ticks, machine, timer = ?kind, "a timer fires");
@@ -202,6 +205,7 @@ impl SteppedTimers {
                 self.tick_waiter = None;
                 table.resume(thread)?;
             }
+            TimerKind::Parked { thread, .. } => return Ok(Some(thread)),
             TimerKind::TimerFd(id) => {
                 if let Err(error) = tracer.timers.expire(id, &tracer.page) {
                     obstacles::report(
@@ -220,7 +224,7 @@ impl SteppedTimers {
                 unless_ended(ptrace::interrupt(thread))?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
@@ -272,6 +276,14 @@ fn deadlines(tracer: &Tracer, table: &ThreadTable) -> Vec<Deadline> {
             due_ns += SYSMON_DELAY_NS;
         }
         deadlines.push(Deadline { kind: TimerKind::Wait { rank: known.rank, thread }, clock, due_ns });
+    }
+    for (thread, due_ns) in table.pollers.parked(tracer.page.machine) {
+        let serial = table.threads.get(&thread).map_or(0, |known| known.serial);
+        deadlines.push(Deadline {
+            kind: TimerKind::Parked { serial, thread },
+            clock: libc::CLOCK_MONOTONIC,
+            due_ns,
+        });
     }
     for (id, (clock, due_ns)) in tracer.timers.due() {
         deadlines.push(Deadline { kind: TimerKind::TimerFd(id), clock, due_ns });
