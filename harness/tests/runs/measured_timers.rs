@@ -125,7 +125,7 @@ command = ["sh", "-c", "echo {id} > {data}/id; exec \"$@\"", "sh", "#;
     let text = checkout.run(2, &format!("suite raft durable-entries durable-term {OPTIONS}"));
     assert_contains(
         &text,
-        &["in 2 runs", "2 tests not staged", "could not have failed", "no candidate wrote"],
+        &["2 runs (2 inconclusive)", "2 tests not staged", "no file in {data} has changed"],
     );
 }
 

@@ -101,6 +101,22 @@ fn a_thread_that_polls_its_clock_for_ever_spins() {
     assert_eq!(checkout.violations("crashes"), ["node-spins"]);
 }
 
+#[apply(case)]
+fn a_thread_that_polls_its_clock_beside_the_service_spins() {
+    let checkout =
+        with_store(2, "threading.Timer(1, any, [iter(lambda: time.monotonic() < 0, None)]).start()");
+    checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 2"));
+    assert_eq!(checkout.violations("crashes"), ["node-spins"]);
+}
+
+#[apply(case)]
+fn a_short_computation_that_reads_the_clock_often_stays_short() {
+    let scan = "began = time.monotonic(); [time.monotonic() for _ in range(100_000)]";
+    let checkout = with_store(2, &format!("{scan}; log(f'short {{time.monotonic() - began < 0.03}}')"));
+    checkout.run(0, &format!("{RESTART} --mode stepped"));
+    assert_contains(&checkout.read("results/latest/nodes/n1/stderr.log"), &["short True"]);
+}
+
 /// The store of `examples/ordinary`, whose voters wait for 20 ms in a loop with a system call.
 fn with_polling_voters(further_methods: &str) -> Checkout {
     with_subclass(&format!(

@@ -71,6 +71,9 @@ pub(crate) struct Series<'a> {
     restarts: u32,
 }
 
+/// A calibration run that has failed, as a run of the case that needed it.
+type FailedTrial = (RunJob, Result<RunResult>);
+
 /// One start or resumption of a series, with one build of its programs.
 pub(crate) struct Attempt<'s, 'a> {
     series: &'s mut Series<'a>,
@@ -163,7 +166,7 @@ impl Attempt<'_, '_> {
             cancel_on_signals()?;
         }
         let began = Instant::now();
-        let failed_trials = self.calibrate(began)?;
+        let (failed_trials, was_cut_short) = self.calibrate(began)?;
         // A node that has crashed in the first boot is a violation, and so needs a report.
         if failed_trials.is_empty() {
             require_a_system(&self.cases, self.series.suite)?;
@@ -194,6 +197,12 @@ impl Attempt<'_, '_> {
         ));
         let triage = Triage::new(&worker, self.budget, runner.left(), self.shrink_time())?;
         let Some(mut end) = runner.run(&triage)? else { return Ok(None) };
+        if was_cut_short && !end.is_interrupted {
+            // Whatever else seems to rule out a case may only not have been measured yet.
+            for reason in end.unfinished.values_mut() {
+                "the budget ended during the calibration; raise --budget".clone_into(reason);
+            }
+        }
 
         // The end of the budget stops runs early, and so does shrinking. Those may have recorded failures
         // too.
@@ -211,8 +220,9 @@ impl Attempt<'_, '_> {
         self.journal.append(&JournalLine::End(end))
     }
 
-    /// Calibrates the cases within the budget, which counts from `began`.
-    fn calibrate(&mut self, began: Instant) -> Result<Vec<(RunJob, Result<RunResult>)>> {
+    /// Calibrates the cases within the budget, which counts from `began`. Also returns whether the
+    /// calibration was cut short.
+    fn calibrate(&mut self, began: Instant) -> Result<(Vec<FailedTrial>, bool)> {
         let Series { directory, entries, options, .. } = &*self.series;
         let budget = self.budget;
         let is_over = move || is_interrupted() || budget.is_some_and(|budget| began.elapsed() >= budget);
@@ -226,10 +236,7 @@ impl Attempt<'_, '_> {
                 self.journal.append(&JournalLine::Skipped(position, skipped.clone()))?;
             }
         }
-        if calibrator.was_cut_short() && !is_interrupted() {
-            print_labelled("budget", "it has ended during the calibration; raise --budget");
-        }
-        Ok(failed)
+        Ok((failed, calibrator.was_cut_short()))
     }
 
     /// Returns the time limit for shrinking one failure. By default, a series shrinks if it looks for new
@@ -288,7 +295,7 @@ fn calibrate(
     calibrator: &Calibrator<'_>,
     options: &SeriesOptions,
     is_night: bool,
-) -> Result<Vec<(RunJob, Result<RunResult>)>> {
+) -> Result<Vec<FailedTrial>> {
     // The demand of a run only decides how many run in parallel, so it is not measured for a single run or
     // with `--jobs`.
     let is_single = cases.len() == 1 && entries[0].runs == Some(1);

@@ -108,6 +108,9 @@ impl SpinWatch {
         // accumulates CPU time.
         let limit = detector.recovery_limit.max(FREE_COMPUTING);
         let deadline = Instant::now() + limit * evidence::overload::SLOWDOWN;
+
+        // The nodes have just answered the final reads, which must not count as a sleep.
+        detector.sample(false);
         loop {
             let is_last = stop.requested() || Instant::now() > deadline;
             detector.sample(is_last);

@@ -224,7 +224,7 @@ impl Supervisor {
         for &node in &self.ids {
             let Some(clock) = self.clocks.get(node) else { continue };
             let of_boot = clock.busy();
-            while clock.is_polling() || !clock.busy().is_zero() {
+            while !clock.busy().is_zero() {
                 if clock.busy() >= of_boot + FREE_COMPUTING {
                     let reason = format!("{node} never sleeps, even after its boot");
                     return self.clocks.set_obstacle_to_stepping(reason);

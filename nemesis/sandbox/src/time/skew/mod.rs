@@ -216,15 +216,10 @@ impl NodeClock {
         std::iter::from_fn(|| self.page.next_notice()).collect()
     }
 
-    /// In a stepped run, the CPU time that the node has used since it was last idle.
+    /// In a stepped run, the CPU time that the node has used since it was last idle. The time for which a
+    /// thread has been polling its clock counts too.
     pub fn busy(&self) -> Duration {
-        self.page.busy()
-    }
-
-    /// In a stepped run, whether a thread of the node has been polling its clock since the node was last
-    /// idle.
-    pub fn is_polling(&self) -> bool {
-        self.page.is_polling()
+        self.page.busy() + self.page.polling()
     }
 
     fn active(&self) -> MutexGuard<'_, ActiveChanges> {

@@ -10,7 +10,7 @@
 //!   40  alarm: i64   in a stepped run, the tick at which the step controller wants to wake
 //!   48  runs: u64    in a stepped run, a number that rises whenever the node has run
 //!   56  has_trace: u32    whether the node writes a trace
-//!   60  is_polling: u32   in a stepped run, whether a thread of the node is polling its clock
+//!   60  polling: u32      in a stepped run, the ticks for which a thread has been polling its clock
 //!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of stepped time
 //! 1024  the seccomp filter for the timeouts of sockets
 //! ```
@@ -84,7 +84,7 @@ struct Layout {
     alarm: AtomicI64,
     runs: AtomicU64,
     has_trace: AtomicU32,
-    is_polling: AtomicU32,
+    polling_ticks: AtomicU32,
     entries: [PageEntry; CLOCKS],
 }
 
@@ -215,12 +215,12 @@ impl Page {
         self.layout().busy_ns.store(time.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_polling(&self) -> bool {
-        self.layout().is_polling.load(Ordering::Relaxed) != 0
+    pub(crate) fn polling(&self) -> Duration {
+        Duration::from_millis(self.layout().polling_ticks.load(Ordering::Relaxed).into())
     }
 
-    pub(crate) fn set_polling(&self, is_polling: bool) {
-        self.layout().is_polling.store(is_polling.into(), Ordering::Relaxed);
+    pub(crate) fn set_polling(&self, ticks: i64) {
+        self.layout().polling_ticks.store(ticks as u32, Ordering::Relaxed);
     }
 
     /// See [`stepper::set_alarm`](crate::time::stepper::set_alarm).

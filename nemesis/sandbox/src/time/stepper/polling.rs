@@ -1,46 +1,39 @@
-//! Treats a thread that waits by polling its clock like one that sleeps.
+//! Lets time pass for a thread that keeps reading its clock.
 //!
-//! Such a thread never blocks, so its run would never be idle, and the clock would never reach the time for
-//! which the thread waits. The stepper gets a *sample* at every few hundred readings of a machine's clock. A
-//! thread is polling if it has had a long row of samples, and has neither blocked nor written anything in
-//! between. The stepper then *parks* the thread: it stays stopped until a few milliseconds have passed on its
-//! node's clock.
+//! A thread that waits by polling never blocks. So its run would never be idle, and the clock would never
+//! reach the time for which the thread waits. Nothing tells such a loop from a computation that reads the
+//! clock often, so both get the same treatment: their work takes about as long as on a slow machine.
 //!
-//! No clock is changed for this. To the node, parking looks like a busy CPU, so it is also harmless for a
-//! computation that was mistaken for polling. Only counts decide, so replays stay exact.
+//! The stepper gets a *sample* at every few hundred readings of a machine's clock, and estimates the real
+//! time that the thread has needed since the last one. For each whole tick of that, the thread is *parked*:
+//! it stays stopped until the time has passed on its node's clock. To the node, that looks like a busy CPU.
+//! No clock is changed, and the estimate uses only counts, so replays stay exact.
 //!
 //! An *episode* lasts until the thread blocks by itself. After [`EPISODE_TICKS_MAX`], the thread is no longer
 //! parked. It then counts as computing, and if it never stops, the harness reports a spin.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use nix::unistd::Pid;
 
-use crate::time::skew::page::{Page, TICK_NS};
+use crate::time::skew::page::{Page, READINGS_PER_SAMPLE, TICK_NS};
 
-/// The samples in a row that show polling.
-const SAMPLES: u32 = 32;
-/// The same for a thread that has polled before.
-const SAMPLES_IF_KNOWN: u32 = 2;
-/// The same for a program that has not been idle yet. A JVM reads its clock tens of thousands of times while
-/// it starts.
-const SAMPLES_AT_START: u32 = 512;
-/// A thread is parked for a quarter of its episode so far, but at most for this time. A short wait thus ends
-/// almost on time, and a long one costs few samples.
-const PARKING_TICKS_MAX: i64 = 8;
+/// The estimate for the work around one reading. A short loop takes 50 ns in Go, and 150 ns in Python.
+const READING_NS: i64 = 250;
+/// The estimate for the work around a call that asks for the times of a file. A loop with such calls is slow
+/// on a real machine, and far slower when each of them stops for the stepper.
+const FILE_CALL_NS: i64 = 10_000;
+/// This much of an episode takes no time, like any other computing.
+const FREE_NS: i64 = 2 * TICK_NS;
 const EPISODE_TICKS_MAX: i64 = 2500;
 /// Those who wait until the run is idle also wait this long for the end of an episode, because the thread may
 /// have more to do then, or hold a lock. Time passes meanwhile, for all machines.
 const PATIENCE_TICKS: i64 = 100;
 
-/// The threads of nodes that have been sampled since the run was last idle, or are parked.
+/// The threads of nodes that have been sampled since their machine was last idle, or are parked.
 #[derive(Default)]
 pub(super) struct Pollers {
     episodes: BTreeMap<Pid, Episode>,
-    /// The threads that have ever been parked.
-    known: BTreeSet<Pid>,
-    /// The machines that have not been idle since they last started a program.
-    starting: BTreeSet<usize>,
     /// For each machine with a parked thread, the tick since which it has always had one.
     polling_since: BTreeMap<usize, i64>,
 }
@@ -48,10 +41,10 @@ pub(super) struct Pollers {
 #[derive(Default)]
 struct Episode {
     machine: usize,
-    /// The length of the current row of samples.
-    samples: u32,
-    /// The number of writes that the thread had made at the last sample.
-    writes: Option<u64>,
+    /// The calls on files since the last sample.
+    file_calls: i64,
+    /// The estimate for all work of the episode.
+    work_ns: i64,
     /// For how long the thread has been parked so far.
     ticks: i64,
     state: State,
@@ -76,32 +69,27 @@ impl Pollers {
             return false;
         }
 
-        let writes = count_writes(thread);
-        if std::mem::replace(&mut episode.writes, writes) != writes {
-            episode.samples = 0;
-        }
-        episode.samples += 1;
-
-        let needed = if self.known.contains(&thread) {
-            SAMPLES_IF_KNOWN
-        } else if self.starting.contains(&page.machine) {
-            SAMPLES_AT_START
-        } else {
-            SAMPLES
-        };
-        if episode.samples < needed {
+        // A thread with more calls than readings is hardly waiting for its clock.
+        let file_calls = std::mem::take(&mut episode.file_calls).min(READINGS_PER_SAMPLE);
+        episode.work_ns += READINGS_PER_SAMPLE * READING_NS + file_calls * FILE_CALL_NS;
+        let ticks = (episode.work_ns - FREE_NS) / TICK_NS - episode.ticks;
+        if ticks < 1 {
             return false;
         }
         let Some(clock) = page.mapping_of_timers(libc::CLOCK_MONOTONIC) else { return false };
 
-        let ticks = (episode.ticks / 4).clamp(1, PARKING_TICKS_MAX);
         tracing::trace!(machine = page.machine, %thread, ticks, so_far = episode.ticks, "a thread is parked");
         episode.ticks += ticks;
         // The readings within this tick have moved the clock, and a deadline is rounded up to a whole tick.
         episode.state = State::Parked(clock.base_fake_ns + (ticks - 1) * TICK_NS + 1);
-        self.known.insert(thread);
         self.polling_since.entry(page.machine).or_insert_with(|| page.ticks());
         true
+    }
+
+    pub(super) fn note_file_call(&mut self, thread: Pid) {
+        if let Some(episode) = self.episodes.get_mut(&thread) {
+            episode.file_calls += 1;
+        }
     }
 
     /// The parked threads of a machine, each with the time at which it continues.
@@ -119,15 +107,10 @@ impl Pollers {
         }
     }
 
-    pub(super) fn note_start(&mut self, machine: usize) {
-        self.starting.insert(machine);
-    }
-
     /// Call this when no thread of a machine can run. Those that are not parked have then blocked.
     pub(super) fn end_episodes(&mut self, machine: usize) {
-        self.starting.remove(&machine);
         self.episodes.retain(|_, episode| episode.machine != machine || episode.state != State::Running);
-        if !self.is_polling(machine) {
+        if self.longest_ticks(machine) == 0 {
             self.polling_since.remove(&machine);
         }
     }
@@ -137,19 +120,13 @@ impl Pollers {
         self.polling_since.values().any(|since| tick - since < PATIENCE_TICKS)
     }
 
-    /// Whether a thread of this machine was parked, and has not blocked since.
-    pub(super) fn is_polling(&self, machine: usize) -> bool {
-        self.episodes.values().any(|episode| episode.machine == machine && episode.ticks > 0)
+    /// The longest time for which a thread of this machine has been parked since it last blocked.
+    pub(super) fn longest_ticks(&self, machine: usize) -> i64 {
+        let own = self.episodes.values().filter(|episode| episode.machine == machine);
+        own.map(|episode| episode.ticks).max().unwrap_or(0)
     }
 
     pub(super) fn forget(&mut self, thread: Pid) {
         self.episodes.remove(&thread);
-        self.known.remove(&thread);
     }
-}
-
-/// The calls of write(2) and its relatives that a thread has made; `None` if the kernel does not count them.
-fn count_writes(thread: Pid) -> Option<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{thread}/task/{thread}/io")).ok()?;
-    io.lines().find_map(|line| line.strip_prefix("syscw: ")?.parse().ok())
 }

@@ -273,7 +273,7 @@ impl Scheduler {
             }
 
             page.set_busy(table.busy[machine].since_idle);
-            page.set_polling(table.pollers.is_polling(machine));
+            page.set_polling(table.pollers.longest_ticks(machine));
             page.runs().fetch_add(std::mem::take(&mut table.has_run[machine]).into(), Ordering::Relaxed);
         }
         Ok(())
