@@ -8,7 +8,7 @@ use crate::support::{Checkout, STEPPED_ALONE, assert_contains, run_command, with
 #[apply(case)]
 fn a_calibration_on_the_faulty_disk_ends_with_the_budget() {
     require(Needs::Disks);
-    let checkout = with_toy_on_disk("node.boot_limit_s = 100000", "time.sleep(100000)");
+    let checkout = with_toy_on_disk("node.boot_limit_s = 3600", "time.sleep(100000)");
     let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 3s");
     assert_contains(&text, &["during the calibration; raise --budget", "no failure in 0 runs"]);
     run_command(0, checkout.program("grep", "-rq").args(["\"measures_disks\": true", "results"]));

@@ -221,7 +221,7 @@ fn a_direct_write_that_must_not_wait_is_not_refused() {
     let checkout = with_script_on_disk(
         "import mmap
 file = os.open(sys.argv[1] + '/file', os.O_CREAT | os.O_RDWR | os.O_DIRECT)
-print(os.pwritev(file, [mmap.mmap(-1, 4096)], 0, os.RWF_NOWAIT))",
+print(os.pwritev(file, [mmap.mmap(-1, 4096)], 0, 8))  # RWF_NOWAIT",
     );
     checkout.run(0, STEPPED_ALONE);
     assert_eq!(checkout.read(OUTPUT), "4096\n");
