@@ -224,7 +224,9 @@ impl Attempt<'_, '_> {
     /// calibration was cut short.
     fn calibrate(&mut self, began: Instant) -> Result<(Vec<FailedTrial>, bool)> {
         let Series { directory, entries, options, .. } = &*self.series;
-        let budget = self.budget;
+        // A night repeats its regression scenarios whatever its budget is, and these need the calibration. A
+        // budget of zero asks for just such work.
+        let budget = self.budget.filter(|budget| !budget.is_zero() && !self.journal.header.is_night());
         let is_over = move || is_interrupted() || budget.is_some_and(|budget| began.elapsed() >= budget);
         let calibrator = Calibrator::new(&options.results, &is_over).within(directory);
         let failed =
