@@ -1,7 +1,7 @@
 //! Lets time pass for a thread that keeps reading its clock.
 //!
 //! A thread that waits by polling never blocks. So its run would never be idle, and the clock would never
-//! reach the time for which the thread waits. Nothing tells such a loop from a computation that reads the
+//! reach the time for which the thread waits. Such a loop looks just like a computation that reads the
 //! clock often, so both get the same treatment: their work takes about as long as on a slow machine.
 //!
 //! The stepper gets a *sample* at every few hundred readings of a machine's clock, and estimates the real
